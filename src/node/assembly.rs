@@ -234,7 +234,7 @@ impl Inner {
             local_claims: LocalClaims::new(&handles, &events, &recorder),
             vacancies: VacancyReader::new(&handles, started),
             rooms: Arc::new(RoomIndex::new(&handles, &copy, &counts)),
-            room_turns: Arc::default(),
+            catch_up_lock: Arc::default(),
             room_paths: OnceLock::new(),
             port_auth: PortAuth::new(&acl),
             redis_endpoints: RedisEndpoints::new(&handles, &ports),

@@ -25,7 +25,7 @@
 // |---|---|
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
-// | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that steps aside |
+// | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that goes out of service |
 // | `overview` | the status page's data: reports of nodes, rooms, names of processes, recent events, and what light nodes tell their gateway |
 // | `listings` | the rows of game rooms: filters, sorting, and a cache that makes searches cheap |
 // | `deferred` | counts of clients that stay out of the log until somebody reads them |
@@ -212,7 +212,7 @@ struct Inner {
     vacancies: VacancyReader,
     rooms: Arc<RoomIndex>,
     counts: Arc<DeferredCounts>,
-    room_turns: Arc<tokio::sync::RwLock<()>>,
+    catch_up_lock: Arc<tokio::sync::RwLock<()>>,
     room_paths: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
 
     // Ports.
@@ -345,7 +345,7 @@ impl Node {
     }
 
     /// Returns the lock by which restored rooms of all kinds take turns.
-    pub(crate) fn room_turns(&self) -> &Arc<tokio::sync::RwLock<()>> {
-        &self.0.room_turns
+    pub(crate) fn catch_up_lock(&self) -> &Arc<tokio::sync::RwLock<()>> {
+        &self.0.catch_up_lock
     }
 }

@@ -13,16 +13,16 @@ use tokio::time::timeout;
 
 use super::inbox::{Arrival, Post};
 use super::join::Join;
-use super::occupant::{Clearance, Occupant};
+use super::room_core::{RoomCore, Sender};
+use super::room_seat::{AuthState, RoomSeat};
 use super::rules::describe_panic;
 use super::schedule::Step;
-use super::stage::{Sender, Stage};
 use super::wire::{Ending, SEATS_MAX, ToSeat, shorten};
 
 /// Is shorter than the timeout of a join, which matchmaking takes for a fault of the room.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Stage {
+impl RoomCore {
     /// Connects a seat that is new or returns, or tells it why not.
     pub(super) fn attach(&mut self, channel: u64, arrival: Arrival) {
         let ticket = &arrival.ticket;
@@ -42,7 +42,7 @@ impl Stage {
             Ending::Full
         } else {
             let mut seat =
-                Occupant::new(ticket.seat, ticket.player.clone(), arrival.options.clone());
+                RoomSeat::new(ticket.seat, ticket.player.clone(), arrival.options.clone());
             seat.attach(channel, arrival, now);
             return self.seats.push(seat);
         };
@@ -95,7 +95,7 @@ impl Stage {
             return None;
         }
         let seat = &mut self.seats[index];
-        if matches!(seat.clearance, Clearance::None) {
+        if matches!(seat.auth_state, AuthState::None) {
             self.authenticate(index);
             return None;
         }
@@ -114,7 +114,7 @@ impl Stage {
         // The seats of players stay in the order in which they joined.
         let mut seat = self.seats.remove(index);
         // An earlier join whose check is slower must not replace this one afterwards.
-        let is_overtaken = |it: &mut Occupant| !it.has_joined && it.player == player;
+        let is_overtaken = |it: &mut RoomSeat| !it.has_joined && it.player == player;
         self.seats.extract_if(..index, is_overtaken).for_each(|it| it.refuse(Ending::Replaced));
         seat.has_joined = true;
         seat.options = None;
@@ -131,7 +131,7 @@ impl Stage {
     fn authenticate(&mut self, index: usize) {
         let seat = &self.seats[index];
         let join = Join {
-            site: Arc::clone(&self.site),
+            shared: Arc::clone(&self.shared),
             room: self.id.clone(),
             player: seat.player.clone(),
             options: seat.options.clone().unwrap_or(Bytes::from_static(b"null")),
@@ -148,18 +148,18 @@ impl Stage {
         let check =
             timeout(AUTHENTICATION_TIMEOUT, check).map(|it| it.unwrap_or(Err(Ending::Unchecked)));
         let task = self.spawn(channel, check.map(Post::Authenticated).boxed());
-        self.seats[index].clearance = Clearance::Pending { _task: task };
+        self.seats[index].auth_state = AuthState::Pending { _task: task };
     }
 
     pub(super) fn conclude_authentication(&mut self, index: usize, verdict: Result<Bytes, Ending>) {
         if let Err(Ending::Failed(reason)) = &verdict {
-            tracing::error!(room = self.site.kind.path(&self.id), reason, "a join has failed");
-            self.site.note_failure();
+            tracing::error!(room = self.shared.kind.path(&self.id), reason, "a join has failed");
+            self.shared.note_failure();
         }
         match verdict {
             Ok(options) => {
                 self.seats[index].options = Some(options);
-                self.seats[index].clearance = Clearance::Authenticated;
+                self.seats[index].auth_state = AuthState::Authenticated;
             }
             Err(ending) => self.seats.remove(index).refuse(ending),
         }
@@ -169,7 +169,7 @@ impl Stage {
     pub(super) fn conclude_auth(&mut self, verdict: Result<(), String>) {
         let Some(index) = self.seat_of_sender() else { return };
         match verdict {
-            Ok(()) => self.seats[index].clearance = Clearance::Authorized,
+            Ok(()) => self.seats[index].auth_state = AuthState::Authorized,
             Err(reason) => self.seats.remove(index).refuse(Ending::Refused(shorten(reason))),
         }
     }

@@ -1,4 +1,4 @@
-//! A seat's end of its channel to one owner of the room. `occupant.rs` is the other end.
+//! A seat's end of its channel to one owner of the room. `room_seat.rs` is the other end.
 //!
 //! This code runs in whichever task brings a message, so the seat's own task sleeps during play.
 //! Invariant: an input is kept until it is in the room's save. Each owner says how many inputs it

@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::game::Room;
+use super::room_core::{Audience, RoomCore};
 use super::rules::from_json;
-use super::stage::{Audience, Stage};
 use super::wire::check_message;
 use super::work::Outcome;
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
@@ -19,32 +19,32 @@ use crate::node::Node;
 /// A room's players, timers and listing. All of them move with the room.
 #[derive(Debug)]
 pub struct Context<R> {
-    pub(super) stage: Stage,
+    pub(super) core: RoomCore,
     room: PhantomData<fn() -> R>,
 }
 
 impl<R: Room> Context<R> {
-    pub(super) const fn new(stage: Stage) -> Self {
-        Self { stage, room: PhantomData }
+    pub(super) const fn new(core: RoomCore) -> Self {
+        Self { core, room: PhantomData }
     }
 
     /// Returns the room's id.
     #[must_use]
     pub fn id(&self) -> &str {
-        &self.stage.id
+        &self.core.id
     }
 
     /// Returns the node on which the room runs now.
     #[must_use]
     pub const fn node(&self) -> &Node {
-        &self.stage.node
+        &self.core.node
     }
 
     /// Returns a fencing token, which grows each time that a process takes the room. Pass it to a
     /// database, so that it can reject the writes of a former host.
     #[must_use]
     pub const fn epoch(&self) -> u64 {
-        self.stage.last_output.0
+        self.core.last_output.0
     }
 
     /// Returns what this process has passed to [`Node::rooms_with`].
@@ -52,7 +52,7 @@ impl<R: Room> Context<R> {
     /// # Errors
     /// Fails if that is no `T`.
     pub fn resources<T: Any + Send + Sync>(&self) -> Result<Arc<T>> {
-        self.stage.site.resources()
+        self.core.shared.resources()
     }
 
     /// Returns the options of the player who joins, in [`Room::on_auth`], `Joined` and
@@ -61,13 +61,13 @@ impl<R: Room> Context<R> {
     /// # Errors
     /// Fails if they are no `T`.
     pub fn options<T: DeserializeOwned>(&self) -> Result<T> {
-        from_json(self.stage.options.as_deref().unwrap_or(b"null"))
+        from_json(self.core.options.as_deref().unwrap_or(b"null"))
     }
 
     /// Returns the players who have a seat, in the order in which they joined.
     #[must_use]
     pub fn players(&self) -> Vec<String> {
-        self.stage.players().map(str::to_owned).collect()
+        self.core.players().map(str::to_owned).collect()
     }
 
     /// Sends `output` to `player`, if that player has a seat.
@@ -76,7 +76,7 @@ impl<R: Room> Context<R> {
     /// Fails if `output` cannot be written as JSON or exceeds 256 KiB, or if this event would send
     /// more than 4 MiB to the player.
     pub fn send(&mut self, player: &str, output: &R::Output) -> Result<()> {
-        self.stage.send(Audience::Player(player), Json(output).to_bytes()?)
+        self.core.send(Audience::Player(player), Json(output).to_bytes()?)
     }
 
     /// Sends `output` to all players.
@@ -84,7 +84,7 @@ impl<R: Room> Context<R> {
     /// # Errors
     /// See [`Context::send`].
     pub fn broadcast(&mut self, output: &R::Output) -> Result<()> {
-        self.stage.send(Audience::All, Json(output).to_bytes()?)
+        self.core.send(Audience::All, Json(output).to_bytes()?)
     }
 
     /// Sends `output` to all players but `player`.
@@ -92,7 +92,7 @@ impl<R: Room> Context<R> {
     /// # Errors
     /// See [`Context::send`].
     pub fn broadcast_except(&mut self, player: &str, output: &R::Output) -> Result<()> {
-        self.stage.send(Audience::AllExcept(player), Json(output).to_bytes()?)
+        self.core.send(Audience::AllExcept(player), Json(output).to_bytes()?)
     }
 
     /// Sends `output` to the sender of the call or the input that is being handled. Does nothing in
@@ -101,46 +101,46 @@ impl<R: Room> Context<R> {
     /// # Errors
     /// See [`Context::send`].
     pub fn reply(&mut self, output: &R::Output) -> Result<()> {
-        self.stage.send(Audience::Sender, Json(output).to_bytes()?)
+        self.core.send(Audience::Sender, Json(output).to_bytes()?)
     }
 
     /// Ends the seat of `player`, who still receives the outputs sent so far. A player who has
     /// dropped loses the place.
     pub fn dismiss(&mut self, player: &str) {
-        self.stage.dismiss(player);
+        self.core.dismiss(player);
     }
 
     /// Refuses further players with the code `LOCKED`, and hides the room from
     /// [`Rooms::join_or_create`](super::Rooms::join_or_create). Players can still reconnect.
     pub const fn lock(&mut self) {
-        self.stage.set_locked(true);
+        self.core.set_locked(true);
     }
 
     /// Undoes [`Context::lock`].
     pub const fn unlock(&mut self) {
-        self.stage.set_locked(false);
+        self.core.set_locked(false);
     }
 
     /// Sets the timer `name` to fire once. This replaces a timer of the same name.
     pub fn after(&mut self, name: &str, delay: Duration) {
-        self.stage.set_timer(name, delay, false);
+        self.core.set_timer(name, delay, false);
     }
 
     /// Sets the timer `name` to fire repeatedly, at most once a millisecond. Missed ticks are
     /// skipped.
     pub fn every(&mut self, name: &str, period: Duration) {
-        self.stage.set_timer(name, period, true);
+        self.core.set_timer(name, period, true);
     }
 
     /// Removes the timer `name`, if it is set.
     pub fn cancel(&mut self, name: &str) {
-        self.stage.timers.remove(name);
+        self.core.timers.remove(name);
     }
 
     /// Returns the time until the timer `name` fires, if it is set.
     #[must_use]
     pub fn remaining(&self, name: &str) -> Option<Duration> {
-        self.stage.timers.get(name).map(|timer| timer.due.saturating_sub(self.stage.time()))
+        self.core.timers.get(name).map(|timer| timer.due.saturating_sub(self.core.time()))
     }
 
     /// Runs `work` while the room plays on. Each call leads to one
@@ -154,7 +154,7 @@ impl<R: Room> Context<R> {
         name: &str,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<()> {
-        self.stage.start_work(name, Box::pin(async { Outcome::Ok(Box::new(work.await?)) }))
+        self.core.start_work(name, Box::pin(async { Outcome::Ok(Box::new(work.await?)) }))
     }
 
     /// Takes the result of the background work, in [`Event::Done`](super::Event::Done).
@@ -166,7 +166,7 @@ impl<R: Room> Context<R> {
     pub fn result<T: Any>(&mut self) -> Result<T> {
         let missing =
             || Error::new(ErrorKind::Invalid, "a result can be taken once, in Event::Done");
-        let value = self.stage.work.outcome.take().ok_or_else(missing)??;
+        let value = self.core.work.outcome.take().ok_or_else(missing)??;
         value.downcast().map(|value| *value).map_err(|_| {
             Error::conversion(format!("the result of the work is no {}", type_name::<T>()))
         })
@@ -177,7 +177,7 @@ impl<R: Room> Context<R> {
     /// # Errors
     /// Fails if `metadata` cannot be written as JSON, or exceeds 256 KiB.
     pub fn set_metadata(&mut self, metadata: &impl Serialize) -> Result<()> {
-        self.stage.metadata = check_message(Json(metadata).to_bytes()?)?;
+        self.core.metadata = check_message(Json(metadata).to_bytes()?)?;
         Ok(())
     }
 
@@ -187,14 +187,14 @@ impl<R: Room> Context<R> {
     /// On a single machine with a store, they also wait for an upload, even a slow one. If the
     /// store fails, the room plays on, and the node logs a warning.
     pub const fn save(&mut self) {
-        self.stage.needs_durable_save = true;
-        self.stage.is_held = true;
+        self.core.needs_durable_save = true;
+        self.core.is_held = true;
     }
 
     /// Ends the room after this event. Its players receive the event's outputs, and then its save
     /// is deleted.
     pub fn finish(&mut self) {
         self.save();
-        self.stage.is_last_event = true;
+        self.core.is_last_event = true;
     }
 }

@@ -135,11 +135,11 @@ pub(super) async fn hand_over(
 /// Returns when the room is no longer worth waiting for, which is never while it saves.
 async fn await_stuck(kind: &Kind, id: &str, has_successor: bool) {
     let mut since = Instant::now();
-    while since.elapsed() < kind.rules.patience() {
+    while since.elapsed() < kind.rules.response_timeout() {
         sleep(RETRY_MIN).await;
         let activity = Paths::of(&kind.node).activity(kind, id);
         // In both cases, the other rooms cannot go on before this process has let go.
-        if kind.node.game_server().is_aside() && activity.is_stuck()
+        if kind.node.game_server().is_out_of_service() && activity.is_stuck()
             || !has_successor && activity.is_blocked()
         {
             return;

@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 use super::activity::Activity;
 use super::failure::{OF_WHOLE_ROOM, TRIES_MAX};
 use super::listing::{self, Entry};
-use super::occupant::Occupant;
 use super::placement::{Offer, Successor};
+use super::room_seat::RoomSeat;
 use super::rules::Game;
 use super::runner::Runner;
 use super::save::{Notice, Save};
@@ -55,12 +55,12 @@ pub(super) struct Finished(Box<dyn Game>);
 
 impl Finished {
     pub(super) async fn see_off(mut self) {
-        let stage = self.0.stage();
-        stage.is_held = false;
-        stage.seats.iter_mut().for_each(Occupant::confirm_all);
+        let core = self.0.core();
+        core.is_held = false;
+        core.seats.iter_mut().for_each(RoomSeat::confirm_all);
         let serve = poll_fn(|context| {
-            stage.exchange(context, stage.clock.now());
-            let is_done = !stage.seats.iter().any(Occupant::is_connected);
+            core.exchange(context, core.clock.now());
+            let is_done = !core.seats.iter().any(RoomSeat::is_connected);
             if is_done { Poll::Ready(()) } else { Poll::Pending }
         });
         // A seat that misses the end finds no room, and reports that.
@@ -71,14 +71,14 @@ impl Finished {
 impl Runner {
     /// Releases the room with its present state. The room is paused meanwhile.
     pub(super) async fn hand_over(&mut self, Move { mut successor, reset }: Move) -> Result<()> {
-        let node = &self.site.kind.node;
-        let stage = self.game.stage();
-        let is_behind = stage.reunion.is_some();
+        let node = &self.shared.kind.node;
+        let core = self.game.core();
+        let is_behind = core.reconnect_wait.is_some();
         let has_players =
-            stage.seats.iter().any(Occupant::is_player) || stage.annex.roster.kept_places() > 0;
+            core.seats.iter().any(RoomSeat::is_player) || core.annex.roster.kept_places() > 0;
         let handed_over_at =
-            (has_players && node.game_server().is_aside() && !node.life().is_leaving())
-                .then(|| stage.clock.now());
+            (has_players && node.game_server().is_out_of_service() && !node.life().is_leaving())
+                .then(|| core.clock.now());
         let mut stored = self.saver.snapshot(&mut *self.game).map(|mut save| {
             if is_behind && !save.notices.contains(&Notice::Restored) {
                 save.notices.insert(0, Notice::Restored);
@@ -89,10 +89,10 @@ impl Runner {
             save.encode()
         });
         if let (Ok(save), Some(successor)) = (&stored, &mut successor)
-            && !successor.runs(self.site.kind.rules.release)
+            && !successor.runs(self.shared.kind.rules.release)
         {
             // It has accepted an earlier save, and may be unable to read this one.
-            let id = self.game.stage().id.clone();
+            let id = self.game.core().id.clone();
             let mut offer = Offer { id: &id, save: save.clone(), is_stored: false };
             offer.is_stored = offer.is_large();
             match if offer.is_stored { self.claim.save(save.clone()).await } else { Ok(()) } {
@@ -118,10 +118,10 @@ impl Runner {
             return release(&self.claim, None).await;
         }
         self.inbox.set_activity(Activity::Other);
-        let stage = self.game.stage();
-        for seat in &mut stage.seats {
+        let core = self.game.core();
+        for seat in &mut core.seats {
             seat.confirm_save();
-            seat.redirect(successor.as_ref().map(Successor::node), stage.clock);
+            seat.redirect(successor.as_ref().map(Successor::node), core.clock);
         }
         if let Some(successor) = successor {
             let _is_left_to_recovery = successor.start(&self.path, Notice::Moved).await.is_err();
@@ -132,11 +132,11 @@ impl Runner {
     /// Releases the room with its last save, in which the failure is recorded.
     pub(super) async fn fail(&mut self, reason: &str) {
         tracing::error!(room = self.path, reason, "a room has failed; its last save remains");
-        self.site.note_failure();
+        self.shared.note_failure();
         self.unlist().await;
         let Ok(mut save) = Save::decode(&self.saver.stored) else { return };
-        let rules = self.site.kind.rules;
-        let now = self.game.stage().clock.now();
+        let rules = self.shared.kind.rules;
+        let now = self.game.core().clock.now();
         let reason = shorten(reason);
         // The creator of a new room looks for another host itself.
         save.has_successor = save.is_new();
@@ -145,7 +145,7 @@ impl Runner {
         let is_untried = |release: u64| history.count(release) == 0;
         // The seats of a room that cannot even start wait for a rollback.
         let mut ends_seats = !self.is_arriving && history.count(rules.release) >= TRIES_MAX - 1;
-        if ends_seats && let Ok(hosts) = self.site.kind.read_hosts().await {
+        if ends_seats && let Ok(hosts) = self.shared.kind.read_hosts().await {
             ends_seats =
                 !hosts.values().any(|host| host.release.is_some_and(|it| is_untried(it.id)));
         }
@@ -158,7 +158,7 @@ impl Runner {
             ends_seats |= error.kind() == ErrorKind::Refused;
             sleep(RETRY_DELAY).await;
         }
-        for seat in self.game.stage().seats.drain(..).filter(|_| ends_seats) {
+        for seat in self.game.core().seats.drain(..).filter(|_| ends_seats) {
             seat.refuse(Ending::Failed(reason.clone()));
         }
     }
@@ -176,10 +176,10 @@ impl Runner {
     }
 
     async fn unlist(&mut self) {
-        let stage = self.game.stage();
-        let kind = &self.site.kind;
-        let removal = Entry::absent(stage);
-        if removal.write(kind, &stage.id, self.saver.listed.as_ref()).await.is_err() {
+        let core = self.game.core();
+        let kind = &self.shared.kind;
+        let removal = Entry::absent(core);
+        if removal.write(kind, &core.id, self.saver.listed.as_ref()).await.is_err() {
             listing::remove_stale(&kind.node, self.path.clone(), self.claim.epoch());
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::trial::Trial;
+use super::crash_marker::CrashMarker;
 use super::wire::shorten;
 use crate::api::{Error, ErrorKind, Result};
 
@@ -31,7 +31,8 @@ pub(super) struct History {
     /// Whether that restore followed another.
     is_repeated: bool,
     /// Is set while the room catches up.
-    pub(super) trial: Option<Trial>,
+    #[serde(rename = "trial")]
+    pub(super) crash_marker: Option<CrashMarker>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -50,7 +51,7 @@ impl History {
         }
         self.failures.push(Failure { release, at, is_fatal, reason: shorten(reason) });
         self.restored_at = None;
-        self.trial = None;
+        self.crash_marker = None;
     }
 
     pub(super) const fn note_restore(&mut self, is_repeated: bool, now: Duration) {

@@ -12,15 +12,15 @@ use serde::Serialize;
 
 use super::game::Room;
 use super::host::Host;
+use super::host_shared::Resources;
 use super::kind::Kind;
 use super::listing::{self, Listing};
 use super::matchmaking::{self, Create};
-use super::queues::Line;
+use super::queues::RawSeat;
 use super::rules::{Rules, from_json, write_state};
 use super::seat::Seat;
-use super::site::Resources;
 use super::wire::check_message;
-use super::{aside, creation, relay};
+use super::{creation, out_of_service, relay};
 use crate::api::{Arg, Effect, Error, ErrorKind, Json, Result};
 use crate::node::Node;
 
@@ -220,11 +220,11 @@ fn join<'a>(
     id: &'a str,
     player: &'a str,
     options: Bytes,
-) -> BoxFuture<'a, Result<Line>> {
+) -> BoxFuture<'a, Result<RawSeat>> {
     Box::pin(async move {
         check_name("room id", id)?;
         check_name("player name", player)?;
-        aside::visit(kind, relay::join(kind, id, player, check_message(options)?)).await
+        out_of_service::visit(kind, relay::join(kind, id, player, check_message(options)?)).await
     })
 }
 
@@ -234,13 +234,13 @@ fn join_or_create<'a>(
     options: Bytes,
     filter: Bytes,
     create: &'a mut Create<'_>,
-) -> BoxFuture<'a, Result<Line>> {
+) -> BoxFuture<'a, Result<RawSeat>> {
     Box::pin(async move {
         check_name("player name", player)?;
         let filter = matchmaking::name_filter(&filter)?;
         let options = check_message(options)?;
         let join = matchmaking::join_or_create(kind, player, options, &filter, create);
-        aside::visit(kind, Box::pin(join)).await
+        out_of_service::visit(kind, Box::pin(join)).await
     })
 }
 
@@ -253,20 +253,20 @@ fn call<'a>(
     Box::pin(async move {
         check_name("room id", id)?;
         let input = check_message(input)?;
-        let line = relay::join(kind, id, "", Bytes::from_static(b"null")).await?;
+        let raw_seat = relay::join(kind, id, "", Bytes::from_static(b"null")).await?;
         // If the seat has ended already, the loop below finds out why.
-        let _is_queued = line.queues.push_input(input).is_ok();
-        line.queues.leave();
+        let _is_queued = raw_seat.queues.push_input(input).is_ok();
+        raw_seat.queues.leave();
         let mut reply = None;
-        while let Some(output) = poll_fn(|context| line.queues.poll_output(context)).await {
-            let is_handled = line.queues.saved_inputs() > 0;
+        while let Some(output) = poll_fn(|context| raw_seat.queues.poll_output(context)).await {
+            let is_handled = raw_seat.queues.saved_inputs() > 0;
             let effect = |error: Error| match is_handled {
                 true => error.with_effect(Effect::Applied),
                 false => error,
             };
             reply = Some(output.map_err(effect)?);
         }
-        if line.queues.saved_inputs() == 0 {
+        if raw_seat.queues.saved_inputs() == 0 {
             let text = format!("NOROOM '{}' has finished before the call", kind.path(id));
             return Err(Error::new(ErrorKind::Refused, text));
         }

@@ -13,18 +13,18 @@ use quorate_net::tunnel::Listener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
+use super::host_shared::{HostShared, Resources};
 use super::inbox::Inbox;
 use super::kind::Kind;
 use super::paths::{self, Paths};
 use super::placement::Release;
+use super::room_core::RoomClock;
 use super::runner::{Mail, Runner};
 use super::save::Save;
 use super::saver::RETRY_DELAY;
-use super::site::{Resources, Site};
-use super::stage::RoomClock;
 use super::trunk::Pump;
 use super::wire::{Answer, Request, Wire};
-use super::{aside, balance, departure, fields, recovery, takeover};
+use super::{balance, departure, fields, out_of_service, recovery, takeover};
 use crate::api::{Error, ErrorKind, Json, Result};
 use crate::node::{LeaveDelay, LeaveStep};
 
@@ -37,7 +37,7 @@ const ADVERTISE_INTERVAL: Duration = Duration::from_millis(20);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Host {
-    site: Arc<Site>,
+    shared: Arc<HostShared>,
     table: Mutex<Table>,
 }
 
@@ -63,7 +63,7 @@ impl Drop for Place<'_> {
         table.inboxes.remove(self.id);
         drop(table);
         self.inbox.close();
-        self.host.site.changed.notify_one();
+        self.host.shared.changed.notify_one();
     }
 }
 
@@ -77,8 +77,8 @@ impl Host {
         let legacy_listener = node.listen(kind.hosts.as_bytes())?;
         let trunk_listener = node.listen(&paths::service(&kind))?;
         let started = RoomClock::read(&node).await.now();
-        let site = Arc::new(Site::new(Arc::clone(&kind), resources, started));
-        let host = Arc::new(Self { site, table: Mutex::default() });
+        let shared = Arc::new(HostShared::new(Arc::clone(&kind), resources, started));
+        let host = Arc::new(Self { shared, table: Mutex::default() });
         let release = host.release();
         while let Err(error) = host.register(release).await {
             if error.kind() != ErrorKind::Unavailable || leave.has_begun() {
@@ -91,7 +91,7 @@ impl Host {
         recovery::start(&kind)?;
         node.spawn_until_end("number of rooms", Arc::clone(&host).advertise(release));
         node.spawn_until_end("balance of rooms", balance::run(Arc::clone(&host)));
-        node.spawn_until_end("pause of rooms", Arc::clone(&host.site).watch_leader());
+        node.spawn_until_end("pause of rooms", Arc::clone(&host.shared).watch_leader());
         node.spawn("rooms", Arc::clone(&host).accept(listener, false));
         node.spawn("rooms", Arc::clone(&host).accept(legacy_listener, true));
         node.spawn("trunks", Arc::clone(&host).accept_trunks(trunk_listener));
@@ -105,7 +105,8 @@ impl Host {
         node.db().bound().hset(hosts, node.id(), 0_usize).await.map(drop)
     }
 
-    /// Releases the rooms each time that the game steps aside, and hands them over at the leave.
+    /// Releases the rooms each time that the game goes out of service, and hands them over at the
+    /// leave.
     async fn give_up_rooms(self: Arc<Self>, mut leave: LeaveDelay) {
         let node = &self.kind().node;
         loop {
@@ -113,7 +114,7 @@ impl Host {
             let depart = async {
                 leave.begun().await;
                 self.table.lock().is_closed = true;
-                self.site.changed.notify_one();
+                self.shared.changed.notify_one();
                 departure::run(self.kind(), self.rooms()).await;
             };
             tokio::select! {
@@ -121,19 +122,19 @@ impl Host {
                 () = pass.begun() => {}
                 () = depart => return,
             }
-            aside::release_rooms(&self).await;
+            out_of_service::release_rooms(&self).await;
             drop(pass);
             tokio::select! {
                 biased;
                 // The node may have a new state, which lacks this host's rows.
-                () = node.game_server().serves() => self.site.changed.notify_one(),
+                () = node.game_server().serves() => self.shared.changed.notify_one(),
                 () = leave.begun() => return,
             }
         }
     }
 
     pub(super) fn kind(&self) -> &Kind {
-        &self.site.kind
+        &self.shared.kind
     }
 
     pub(super) fn rooms(&self) -> OrdMap<String, mpsc::Sender<Mail>> {
@@ -158,7 +159,7 @@ impl Host {
 
     fn release(&self) -> Release {
         let rules = &self.kind().rules;
-        Release { id: rules.release, version: rules.version, is_failing: self.site.is_failing() }
+        Release { id: rules.release, version: rules.version, is_failing: self.shared.is_failing() }
     }
 
     /// Keeps this host's rows up to date, and removes them when the host takes no more rooms.
@@ -167,7 +168,7 @@ impl Host {
         let db = node.db().bound();
         let mut published = Some(release);
         loop {
-            let is_idle = timeout(REPAIR_INTERVAL, self.site.changed.notified()).await.is_err();
+            let is_idle = timeout(REPAIR_INTERVAL, self.shared.changed.notified()).await.is_err();
             if self.is_closed() {
                 break;
             }
@@ -182,7 +183,7 @@ impl Host {
                 // The row was missing, so the other rows probably are too.
                 Ok(true) => {
                     published = None;
-                    self.site.changed.notify_one();
+                    self.shared.changed.notify_one();
                     for mailbox in self.rooms().into_values() {
                         let relist = async move { drop(mailbox.send(Mail::Relist).await) };
                         node.spawn("relisting of a room", relist);
@@ -284,7 +285,7 @@ impl Host {
         let save =
             if save.is_some() { save } else { kind.node.saved(&kind.claim_name(id)).await? };
         let save = Save::decode(&save.ok_or_else(|| refused("the room is gone".to_owned()))?)?;
-        save.annex.history.check(kind.rules.release, self.site.started)?;
+        save.annex.history.check(kind.rules.release, self.shared.started)?;
         let unknown = fields::fit(&kind.rules, &save)?.unknown;
         // What the last host did not know either, or a new version has removed, is no reason.
         let is_known = unknown.len() <= save.annex.unknown.len();
@@ -306,8 +307,8 @@ impl Host {
                     self.check(id, save, needs_all_fields).await?;
                 }
                 Some(Request::Take(arrival)) => {
-                    let site = Arc::clone(&self.site);
-                    return Box::pin(Runner::take(site, id, clock, Arc::clone(inbox), arrival))
+                    let shared = Arc::clone(&self.shared);
+                    return Box::pin(Runner::take(shared, id, clock, Arc::clone(inbox), arrival))
                         .await;
                 }
                 Some(Request::Attach(_) | Request::Join(..) | Request::Vacate(_)) | None => {
@@ -322,7 +323,7 @@ impl Host {
             let _has_ended = timeout(END_TIMEOUT, mailbox.closed()).await.is_ok();
         }
         let mut table = self.table.lock();
-        let is_closed = table.is_closed || self.kind().node.game_server().is_aside();
+        let is_closed = table.is_closed || self.kind().node.game_server().is_out_of_service();
         if is_closed || table.rooms.contains_key(id) {
             let reason = if is_closed { "is leaving" } else { "still has the room" };
             let text = format!("node {} {reason}", self.kind().node.id());
@@ -332,7 +333,7 @@ impl Host {
         table.rooms.insert(id.to_owned(), sender);
         let inbox = Arc::<Inbox>::default();
         table.inboxes.insert(id.to_owned(), Arc::clone(&inbox));
-        self.site.changed.notify_one();
+        self.shared.changed.notify_one();
         Ok(Place { host: self, id, mailbox, inbox })
     }
 }

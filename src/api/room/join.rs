@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
+use super::host_shared::HostShared;
 use super::rules::from_json;
-use super::site::Site;
 use super::wire::{Ending, check_message, shorten};
 use crate::api::{Arg, Json, Result};
 use crate::node::Node;
@@ -22,7 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A player's request for a seat, before the room has seen it.
 #[derive(Debug)]
 pub struct Join {
-    pub(super) site: Arc<Site>,
+    pub(super) shared: Arc<HostShared>,
     pub(super) room: String,
     pub(super) player: String,
     pub(super) options: Bytes,
@@ -45,7 +45,7 @@ impl Join {
     /// Returns the node on which the room runs.
     #[must_use]
     pub fn node(&self) -> &Node {
-        &self.site.kind.node
+        &self.shared.kind.node
     }
 
     /// Returns what this process has passed to [`Node::rooms_with`].
@@ -53,7 +53,7 @@ impl Join {
     /// # Errors
     /// Fails if that is no `T`.
     pub fn resources<T: Any + Send + Sync>(&self) -> Result<Arc<T>> {
-        self.site.resources()
+        self.shared.resources()
     }
 
     /// Returns the player's options, which are `null` for a join without any.
@@ -89,7 +89,7 @@ impl Join {
         if !self.is_postponed {
             return Err(Ending::Refused(reason));
         }
-        let room = self.site.kind.path(&self.room);
+        let room = self.shared.kind.path(&self.room);
         tracing::warn!(room, reason, "a player cannot be authenticated now");
         sleep(RETRY_DELAY).await;
         Err(Ending::Unchecked)

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::kind::Kind;
 use super::matchmaking;
+use super::room_core::RoomCore;
 use super::rules::from_json;
-use super::stage::Stage;
 use super::wire::SEATS_MAX;
 use crate::api::{Arg, Json, Result};
 use crate::node::Node;
@@ -100,28 +100,28 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn of(stage: &Stage, obstacle: Option<String>) -> Result<Self> {
-        if stage.is_finished {
-            return Ok(Self::absent(stage));
+    pub(super) fn of(core: &RoomCore, obstacle: Option<String>) -> Result<Self> {
+        if core.is_finished {
+            return Ok(Self::absent(core));
         }
         let row = Row {
-            epoch: stage.last_output.0,
-            room_id: stage.id.clone(),
-            name: stage.site.kind.name.clone(),
-            node: stage.node.id(),
-            clients: stage.players().count(),
-            max_clients: Some(stage.rules().max_clients).filter(|max| *max < SEATS_MAX),
-            locked: stage.annex.is_locked,
-            metadata: from_json(&stage.metadata)?,
+            epoch: core.last_output.0,
+            room_id: core.id.clone(),
+            name: core.shared.kind.name.clone(),
+            node: core.node.id(),
+            clients: core.players().count(),
+            max_clients: Some(core.rules().max_clients).filter(|max| *max < SEATS_MAX),
+            locked: core.annex.is_locked,
+            metadata: from_json(&core.metadata)?,
             quorate_obstacle: obstacle,
         };
         let row = Some(Json(row).to_bytes()?);
-        let taken = stage.refusal().is_none().then(|| stage.clients());
-        Ok(Self { row, filter: stage.annex.filter.clone(), taken })
+        let taken = core.refusal().is_none().then(|| core.clients());
+        Ok(Self { row, filter: core.annex.filter.clone(), taken })
     }
 
-    pub(super) fn absent(stage: &Stage) -> Self {
-        Self { row: None, filter: stage.annex.filter.clone(), taken: None }
+    pub(super) fn absent(core: &RoomCore) -> Self {
+        Self { row: None, filter: core.annex.filter.clone(), taken: None }
     }
 
     /// Writes what differs from `before`, or everything if that is unknown.

@@ -6,22 +6,21 @@
 // A room is a claim, a seat has a channel to its owner, and the listing is a bound hash. Only
 // `game`, `context`, `rules`, `handle` and `seat` know the game's types, so the rest is compiled once.
 //
-//   socket ─► Seat ─► channel ─► (trunk) ─► inbox ─► occupant ─► schedule ─► runner ─► Room::handle
+// socket ─► Seat ─► channel ─► (trunk) ─► inbox ─► room_seat ─► schedule ─► runner ─► Room::handle
 //
 // `relay` finds each owner for a seat, by `paths`. `timeline` keeps a room's time across a crash.
 //
 // `placement` chooses a host: for new rooms (`creation`), in a deploy (`departure`), after a crash
-// (`recovery`), and to spread them (`balance`). `failure` contains a game's panics, `trial` what
-// ends its process, and `fields` its changes from one release to the next.
+// (`recovery`), and to spread them (`balance`). `failure` contains a game's panics, `crash_marker`
+// what ends its process, and `fields` its changes from one release to the next.
 
-mod absence;
 mod activity;
 mod admission;
-mod aside;
 mod balance;
 mod catch_up;
 mod channel;
 mod context;
+mod crash_marker;
 mod creation;
 mod departure;
 mod exit;
@@ -30,20 +29,23 @@ mod fields;
 mod game;
 mod handle;
 mod host;
+mod host_shared;
 mod inbox;
 mod join;
 mod kind;
 mod listing;
 mod matchmaking;
-mod occupant;
+mod out_of_service;
 mod paths;
-mod patience;
 mod placement;
 mod port;
 mod queues;
+mod reconnect_wait;
 mod recovery;
 mod relay;
-mod reunion;
+mod response_timeout;
+mod room_core;
+mod room_seat;
 mod roster;
 mod rules;
 mod runner;
@@ -51,13 +53,11 @@ mod save;
 mod saver;
 mod schedule;
 mod seat;
-mod site;
+mod seat_liveness;
 mod socket;
-mod stage;
 mod state;
 mod takeover;
 mod timeline;
-mod trial;
 mod trunk;
 mod wire;
 mod work;

@@ -14,7 +14,7 @@ use super::activity::Activity;
 use super::channel::Dialect;
 use super::host::Host;
 use super::kind::Kind;
-use super::patience::Watchlist;
+use super::response_timeout::Watchlist;
 use super::trunk::{Pump, Trunk};
 use super::wire::Wire;
 use crate::node::Node;

@@ -17,18 +17,18 @@ use crate::api::{Error, ErrorKind, Result};
 
 /// A seat without the game's types. Dropping it ends the seat, after the inputs sent so far.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct RawSeat {
     pub(super) room: String,
     pub(super) queues: Arc<Queues>,
 }
 
-impl Line {
+impl RawSeat {
     pub(super) fn new(room: &str) -> Self {
         Self { room: room.to_owned(), queues: Arc::default() }
     }
 }
 
-impl Drop for Line {
+impl Drop for RawSeat {
     fn drop(&mut self) {
         self.queues.state.lock().is_dropped = true;
         // The end of `main` drops all seats. The rooms must go first, or they might finish.

@@ -13,16 +13,16 @@ use quorate_base::ordered::OrdSet;
 use quorate_net::tunnel::Listener;
 use tokio::time::{Instant, sleep};
 
-use super::absence;
 use super::channel::{Break, Dialect};
 use super::failure::OF_WHOLE_ROOM;
 use super::inbox::{Arrival, Post};
 use super::kind::Kind;
 use super::paths::{Path, Paths};
-use super::patience;
 use super::port::RoomPort;
-use super::queues::{Line, Queues};
+use super::queues::{Queues, RawSeat};
+use super::response_timeout;
 use super::save::Save;
+use super::seat_liveness;
 use super::wire::{BACKLOG_MAX, Ending, Request, Ticket};
 use crate::api::{Effect, Error, ErrorKind, Result};
 use crate::node::{self, LeaveDelay, LeaveStep};
@@ -50,7 +50,12 @@ struct Relay {
 }
 
 /// Starts a relay, and waits until the room has saved the seat.
-pub(super) async fn join(kind: &Arc<Kind>, id: &str, player: &str, options: Bytes) -> Result<Line> {
+pub(super) async fn join(
+    kind: &Arc<Kind>,
+    id: &str,
+    player: &str,
+    options: Bytes,
+) -> Result<RawSeat> {
     let leave = kind.node.delay_leave(LeaveStep::Seats);
     if leave.has_begun() {
         return Err(node::Error::Stopped.into());
@@ -62,13 +67,13 @@ pub(super) async fn join(kind: &Arc<Kind>, id: &str, player: &str, options: Byte
         is_returning: false,
         received: (0, 0),
     };
-    let listener = kind.node.listen(&absence::service(ticket.seat))?;
-    let line = Line::new(id);
-    let queues = Arc::clone(&line.queues);
+    let listener = kind.node.listen(&seat_liveness::service(ticket.seat))?;
+    let raw_seat = RawSeat::new(id);
+    let queues = Arc::clone(&raw_seat.queues);
     let relay = Relay { kind: Arc::clone(kind), queues, ticket, options, leave, hindrance: None };
     kind.node.spawn("seat", relay.run(listener));
-    poll_fn(|context| line.queues.poll_joined(context)).await?;
-    Ok(line)
+    poll_fn(|context| raw_seat.queues.poll_joined(context)).await?;
+    Ok(raw_seat)
 }
 
 impl Relay {
@@ -87,8 +92,8 @@ impl Relay {
         let interruption = async {
             tokio::select! {
                 biased;
-                error = patience::await_end(&kind, &room, &queues) => Some(Err(error)),
-                () = pass.begun() => Some(Err(super::aside::error())),
+                error = response_timeout::await_end(&kind, &room, &queues) => Some(Err(error)),
+                () = pass.begun() => Some(Err(super::out_of_service::error())),
                 () = closed_by_leave => None,
                 () = show_existence => None,
                 _reason = kind.node.stopped() => None,
@@ -149,7 +154,8 @@ impl Relay {
         let mut asked = OrdSet::new();
         loop {
             let owner = if hint.is_some() { hint.take() } else { Box::pin(self.look_up()).await? };
-            let deaths = asked.iter().filter(|host| !absence::is_member(&self.kind.node, **host));
+            let deaths =
+                asked.iter().filter(|host| !seat_liveness::is_member(&self.kind.node, **host));
             if !self.ticket.is_returning && deaths.count() >= DEATHS_MAX {
                 return Err(Ending::Harmful(FATAL_JOIN.to_owned()));
             }

@@ -18,9 +18,9 @@ use serde::de::DeserializeOwned;
 use super::context::Context;
 use super::game::{Event, Room};
 use super::join::Join;
+use super::room_core::RoomCore;
 use super::save::Notice;
 use super::schedule::Step;
-use super::stage::Stage;
 use super::state::{self, Migration};
 use super::wire::{Ending, SEATS_MAX, shorten};
 use crate::api::{Error, Result};
@@ -30,7 +30,7 @@ const PROGRAM_HEAD_LEN: u64 = 64 * 1024;
 
 /// A running [`Room`] of any type.
 pub(super) trait Game: Send {
-    fn stage(&mut self) -> &mut Stage;
+    fn core(&mut self) -> &mut RoomCore;
 
     fn state(&self) -> Result<Bytes>;
 
@@ -46,14 +46,14 @@ struct Typed<R> {
 impl<R> Drop for Typed<R> {
     fn drop(&mut self) {
         if catch_unwind(AssertUnwindSafe(|| self.room = None)).is_err() {
-            tracing::error!(room = self.context.stage.id, "a room has panicked in its drop");
+            tracing::error!(room = self.context.core.id, "a room has panicked in its drop");
         }
     }
 }
 
 impl<R: Room> Game for Typed<R> {
-    fn stage(&mut self) -> &mut Stage {
-        &mut self.context.stage
+    fn core(&mut self) -> &mut RoomCore {
+        &mut self.context.core
     }
 
     fn state(&self) -> Result<Bytes> {
@@ -66,7 +66,7 @@ impl<R: Room> Game for Typed<R> {
             let Some(room) = room else { return Ok(()) };
             let mut read = |json: Bytes| {
                 from_json(&json).inspect_err(|error| {
-                    context.stage.end_sender(Ending::Unreadable(shorten(error)));
+                    context.core.end_sender(Ending::Unreadable(shorten(error)));
                 })
             };
             let event = match step {
@@ -84,21 +84,21 @@ impl<R: Room> Game for Typed<R> {
                 Step::Call(json) => Event::Call(read(json)?),
                 Step::Auth(player) => {
                     let verdict = room.on_auth(context, &player).await;
-                    context.stage.conclude_auth(verdict);
+                    context.core.conclude_auth(verdict);
                     return Ok(());
                 }
             };
             let is_call = matches!(event, Event::Call(_));
             let outcome = room.handle(context, event).await;
             if is_call && let Err(error) = &outcome {
-                context.stage.end_sender(Ending::Failed(shorten(error)));
+                context.core.end_sender(Ending::Failed(shorten(error)));
             }
             outcome
         })
     }
 }
 
-type Load = fn(&[u8], Stage) -> Result<Box<dyn Game>>;
+type Load = fn(&[u8], RoomCore) -> Result<Box<dyn Game>>;
 
 /// What this module needs to know of a [`Room`] type.
 #[derive(Clone, Copy, Debug)]
@@ -130,9 +130,9 @@ impl Rules {
             check: |json| contain(|| read_state::<R>(json).map(drop)),
             rewrite: |json| contain(|| write_state(&read_state::<R>(json)?)),
             migrate: |json, version| migrate_with(R::migrate, json, version),
-            load: |json, stage| {
+            load: |json, core| {
                 let room = Some(read_state::<R>(json)?);
-                Ok(Box::new(Typed { room, context: Context::new(stage) }))
+                Ok(Box::new(Typed { room, context: Context::new(core) }))
             },
             authenticate: |mut join| {
                 Box::pin(async move {
@@ -154,7 +154,7 @@ impl Rules {
     }
 
     /// Returns how long a silent room is waited for. It outlasts an event that takes all its time.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn response_timeout(&self) -> Duration {
         self.event_timeout.max(Duration::from_secs(30)).saturating_add(Duration::from_secs(10))
     }
 }

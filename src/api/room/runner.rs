@@ -19,19 +19,19 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::activity::Activity;
 use super::catch_up::Gathering;
+use super::crash_marker::{self, Suspicion};
 use super::exit::{Exit, Finished, Move, Reset};
 use super::failure::failed;
 use super::fields;
+use super::host_shared::HostShared;
 use super::inbox::Inbox;
 use super::listing;
+use super::room_core::{RoomClock, RoomCore};
 use super::rules::{Game, describe_panic};
 use super::save::{Notice, Save};
 use super::saver::Saver;
 use super::schedule::Step;
-use super::site::Site;
-use super::stage::{RoomClock, Stage};
 use super::timeline::Phase;
-use super::trial::{self, Suspicion};
 use super::wire::{OutputId, shorten};
 use crate::api::{Error, ErrorKind, Result};
 use crate::node::Claim;
@@ -60,7 +60,7 @@ pub(super) enum Mail {
 }
 
 pub(super) struct Runner {
-    pub(super) site: Arc<Site>,
+    pub(super) shared: Arc<HostShared>,
     pub(super) claim: Arc<Claim>,
     /// The kind and the id, as in `match/7`.
     pub(super) path: String,
@@ -71,14 +71,14 @@ pub(super) struct Runner {
     pub(super) gathering: Option<Gathering>,
     /// Whether the game has yet to get through `Moved` or `Restored` on this host.
     pub(super) is_arriving: bool,
-    /// Names the suspect events that have had a trial on this host.
+    /// Names the suspect events that have had a crash marker on this host.
     pub(super) watched: OrdSet<String>,
     /// Names the events that are left out, because the game has panicked at them on this host.
     left_out: OrdSet<String>,
     /// The number and the time of the events since the task last waited.
     batch: (usize, Duration),
     busy_until: Duration,
-    /// How much of [`Site::cut_off_ms`] the timers have skipped.
+    /// How much of [`HostShared::cut_off_ms`] the timers have skipped.
     skipped_ms: u64,
     /// An order to move that waits for background work, and until when.
     departure: Option<(Box<Move>, oneshot::Sender<Error>, Duration)>,
@@ -88,14 +88,14 @@ impl Runner {
     /// Claims the room `id` and loads its save. The game will be told of its `arrival`, unless the
     /// room is new. A room that is being created is saved and listed before this returns.
     pub(super) async fn take(
-        site: Arc<Site>,
+        shared: Arc<HostShared>,
         id: &str,
         clock: RoomClock,
         inbox: Arc<Inbox>,
         arrival: Notice,
     ) -> Result<Self> {
         let refused = |text| Error::new(ErrorKind::Refused, text);
-        let kind = Arc::clone(&site.kind);
+        let kind = Arc::clone(&shared.kind);
         let path = kind.path(id);
         let is_move = arrival != Notice::Created;
         let claim = kind.node.take_claim(&kind.claim_name(id), Claim::KEEP, is_move).await?;
@@ -109,8 +109,8 @@ impl Runner {
         // A room can be handed over before it has caught up.
         let is_behind = arrival != Notice::Moved || save.notices.contains(&Notice::Restored);
         let is_restored = is_behind && !is_created;
-        let suspicion = trial::judge(&kind, &mut save, &path, clock.now()).await;
-        let verdict = save.annex.history.check(kind.rules.release, site.started);
+        let suspicion = crash_marker::judge(&kind, &mut save, &path, clock.now()).await;
+        let verdict = save.annex.history.check(kind.rules.release, shared.started);
         if suspicion == Suspicion::Marked {
             stored = save.encode();
         }
@@ -120,8 +120,8 @@ impl Runner {
         }
         let notice = if is_restored { Notice::Restored } else { Notice::Moved };
         let mut game =
-            load(&site, id, clock, (claim.epoch(), 0), Arc::clone(&inbox), &stored, notice)?;
-        let has_work = is_restored && !game.stage().is_finished;
+            load(&shared, id, clock, (claim.epoch(), 0), Arc::clone(&inbox), &stored, notice)?;
+        let has_work = is_restored && !game.core().is_finished;
         let mut runner = Self {
             saver: Saver::new(kind, Arc::clone(&claim), stored, clock.now()),
             gathering: has_work.then(|| Gathering::new(suspicion, clock.now())),
@@ -130,9 +130,9 @@ impl Runner {
             left_out: OrdSet::new(),
             batch: (0, Duration::ZERO),
             busy_until: Duration::ZERO,
-            skipped_ms: site.cut_off_ms(),
+            skipped_ms: shared.cut_off_ms(),
             departure: None,
-            site,
+            shared,
             claim,
             path,
             game,
@@ -154,11 +154,11 @@ impl Runner {
     }
 
     async fn begin_new_room(&mut self) -> Result<(), String> {
-        let clock = self.game.stage().clock;
-        if let Some(step) = self.game.stage().next_step(clock.now()) {
+        let clock = self.game.core().clock;
+        if let Some(step) = self.game.core().next_step(clock.now()) {
             self.handle_event(step, clock.now()).await?;
         }
-        self.game.stage().is_held = true;
+        self.game.core().is_held = true;
         self.saver.begin_write(&mut *self.game, clock.now());
         self.await_write().await;
         self.check_saves()
@@ -192,7 +192,7 @@ impl Runner {
             }
         }
         tracing::warn!(room = self.path, "this process has lost a room; its last save remains");
-        listing::remove_stale(&self.site.kind.node, self.path, self.claim.epoch());
+        listing::remove_stale(&self.shared.kind.node, self.path, self.claim.epoch());
         None
     }
 
@@ -200,14 +200,14 @@ impl Runner {
         let mut alarm = pin!(sleep(Duration::ZERO));
         while !self.is_over() {
             if let Err(reason) = self.advance().await {
-                return if self.game.stage().is_finished && self.check_saves().is_err() {
+                return if self.game.core().is_finished && self.check_saves().is_err() {
                     Exit::Delete
                 } else {
                     Exit::Fail(reason)
                 };
             }
-            let stage = self.game.stage();
-            let is_due = |until| stage.work.count() == 0 || until <= stage.clock.now();
+            let core = self.game.core();
+            let is_due = |until| core.work.count() == 0 || until <= core.clock.now();
             if let Some((order, failure, _)) = self.departure.take_if(|it| is_due(it.2)) {
                 return Exit::HandOver(*order, failure);
             }
@@ -231,7 +231,7 @@ impl Runner {
                     return Exit::HandOver(*order, failure);
                 }
                 Some(Mail::HandOver(order, failure)) => self.await_work(order, failure),
-                Some(Mail::Vacate(_)) if self.game.stage().is_finished => return Exit::Delete,
+                Some(Mail::Vacate(_)) if self.game.core().is_finished => return Exit::Delete,
                 Some(Mail::Vacate(refusal)) => {
                     let _nobody_waits = refusal.send(());
                 }
@@ -241,9 +241,10 @@ impl Runner {
         Exit::Delete
     }
 
-    /// A game that steps aside has no time to wait, because all of its players are paused.
+    /// A game that goes out of service has no time to wait, because all of its players are paused.
     fn waits_for_work(&mut self) -> bool {
-        self.game.stage().work.count() > 0 && !self.site.kind.node.game_server().is_aside()
+        self.game.core().work.count() > 0
+            && !self.shared.kind.node.game_server().is_out_of_service()
     }
 
     /// Puts a move off, because it would interrupt background work. One that can wait is refused.
@@ -253,28 +254,28 @@ impl Runner {
             let error = Error::new(ErrorKind::Unavailable, "it has background work");
             let _nobody_waits = failure.send(error);
         } else {
-            let until = self.site.work_deadline(self.game.stage().clock.now());
+            let until = self.shared.work_deadline(self.game.core().clock.now());
             self.departure = Some((order, failure, until));
         }
     }
 
     /// Takes the time for which the host has paused its rooms out of the timers.
     fn skip_pause(&mut self) {
-        let total = self.site.cut_off_ms();
+        let total = self.shared.cut_off_ms();
         let pause = total - std::mem::replace(&mut self.skipped_ms, total);
-        let has_paused = pause > 0 && !self.site.kind.rules.plays_when_cut_off;
-        if has_paused && self.game.stage().skip(Duration::from_millis(pause)) {
+        let has_paused = pause > 0 && !self.shared.kind.rules.plays_when_cut_off;
+        if has_paused && self.game.core().skip(Duration::from_millis(pause)) {
             self.saver.save_at = Some(Duration::ZERO);
         }
     }
 
     fn is_over(&mut self) -> bool {
-        let stage = self.game.stage();
-        stage.is_finished && stage.seats.is_empty()
+        let core = self.game.core();
+        core.is_finished && core.seats.is_empty()
     }
 
     fn is_paused(&self) -> bool {
-        self.site.is_cut_off() && !self.site.kind.rules.plays_when_cut_off
+        self.shared.is_cut_off() && !self.shared.kind.rules.plays_when_cut_off
     }
 
     /// Handles some events, and starts a write. Fails if the room cannot go on in this process.
@@ -282,11 +283,11 @@ impl Runner {
         let is_paused = self.is_paused();
         self.skip_pause();
         // The inbox has only just been read, so this saves a look at the clock.
-        let mut now = self.game.stage().schedule.read_at;
+        let mut now = self.game.core().schedule.read_at;
         if !is_paused {
-            if let Some(suspicion) = self.game.stage().end_reunion(now) {
+            if let Some(suspicion) = self.game.core().end_reconnect_wait(now) {
                 Box::pin(self.catch_up(suspicion)).await?;
-                now = self.game.stage().clock.now();
+                now = self.game.core().clock.now();
             }
             match self.gathering {
                 Some(_) => Box::pin(self.catch_up_when_gathered()).await?,
@@ -299,17 +300,17 @@ impl Runner {
     }
 
     pub(super) fn check_saves(&mut self) -> Result<(), String> {
-        let error = self.saver.dead_end(self.game.stage());
+        let error = self.saver.dead_end(self.game.core());
         error.map_or(Ok(()), |error| Err(format!("it cannot be saved: {error}")))
     }
 
     /// Handles events up to the end of a batch, and keeps `now` up to date.
     async fn handle_events(&mut self, now: &mut Duration) -> Result<(), String> {
-        let clock = self.game.stage().clock;
+        let clock = self.game.core().clock;
         let mut has_sent = false;
         while self.batch.0 < BATCH_MAX && self.batch.1 <= BATCH_TIME_MAX && self.gathering.is_none()
         {
-            let Some(step) = self.game.stage().next_step(*now) else { return Ok(()) };
+            let Some(step) = self.game.core().next_step(*now) else { return Ok(()) };
             if self.is_suspect(&step) {
                 return Box::pin(self.handle_suspect(step)).await;
             }
@@ -321,13 +322,13 @@ impl Runner {
             let is_auth = matches!(step, Step::Auth(_));
             has_sent = self.handle_event(step, *now).await?;
             if has_sent {
-                self.game.stage().flush();
+                self.game.core().flush();
             }
             let began_at = std::mem::replace(now, clock.now());
             let time = now.saturating_sub(began_at);
             self.batch = (self.batch.0 + 1, self.batch.1 + time);
             if is_auth {
-                self.game.stage().schedule.owe_ticks(began_at..*now);
+                self.game.core().schedule.owe_ticks(began_at..*now);
             }
             if is_auth && time > SLOW_AUTH {
                 self.warn_of_slow_auth(time);
@@ -340,14 +341,14 @@ impl Runner {
 
     async fn yield_turn(&mut self, now: &mut Duration) {
         tokio::task::yield_now().await;
-        let before = std::mem::replace(now, self.game.stage().clock.now());
+        let before = std::mem::replace(now, self.game.core().clock.now());
         if *now > before + BATCH_TIME_MAX {
             self.busy_until = *now + BUSY_FOR;
         }
     }
 
     fn warn_of_slow_auth(&self, time: Duration) {
-        if !self.site.has_warned_of_slow_auth.swap(true, Ordering::Relaxed) {
+        if !self.shared.has_warned_of_slow_auth.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 room = self.path,
                 ?time,
@@ -359,16 +360,16 @@ impl Runner {
     /// Returns `true` if the event has sent something. Fails if the game panics or takes too long,
     /// and the room cannot go on without the event.
     pub(super) async fn handle_event(&mut self, step: Step, now: Duration) -> Result<bool, String> {
-        let rules = &self.site.kind.rules;
-        self.saver.note_event(&self.site, now);
-        let stage = self.game.stage();
-        let mishap = stage.name_mishap(&step);
+        let rules = &self.shared.kind.rules;
+        self.saver.note_event(&self.shared, now);
+        let core = self.game.core();
+        let mishap = core.name_mishap(&step);
         if let Some(event) = mishap.as_ref().filter(|it| self.left_out.contains(*it)) {
             tracing::warn!(room = self.path, event, "an event that has panicked is left out");
-            return Ok(stage.end_event());
+            return Ok(core.end_event());
         }
-        let began_at = stage.clock.instant(now).unwrap_or_else(Instant::now);
-        self.inbox.set_activity(Activity::Computing(began_at, stage.sender.map(|it| it.seat)));
+        let began_at = core.clock.instant(now).unwrap_or_else(Instant::now);
+        self.inbox.set_activity(Activity::Computing(began_at, core.sender.map(|it| it.seat)));
         let outcome = {
             let mut event = AssertUnwindSafe(self.game.handle(step)).catch_unwind();
             // Most events never wait, and need no timer.
@@ -387,15 +388,15 @@ impl Runner {
                     tracing::warn!(room = self.path, %error, "an event has failed");
                 }
                 self.is_arriving = false;
-                return Ok(self.game.stage().end_event());
+                return Ok(self.game.core().end_event());
             }
             Ok(Err(panic)) => describe_panic(&*panic),
             Err(_) => {
                 format!("an event has exceeded Room::EVENT_TIMEOUT of {:?}", rules.event_timeout)
             }
         };
-        self.site.note_failure();
-        let sender = self.game.stage().sender;
+        self.shared.note_failure();
+        let sender = self.game.core().sender;
         if let Some(event) = mishap.filter(|_| self.left_out.len() < BARRED_MAX) {
             tracing::error!(room = self.path, event, reason, "a room goes back to its save");
             self.left_out.insert(event);
@@ -409,7 +410,7 @@ impl Runner {
             return Err(reason);
         }
         Box::pin(self.await_write()).await;
-        let old = self.game.stage();
+        let old = self.game.core();
         let clock = old.clock;
         let stopped_at = old.stop_time(now);
         let inbox = Arc::clone(&old.inbox);
@@ -421,10 +422,10 @@ impl Runner {
         // Dropping the old game closes the channels. The seats return, and send their inputs again.
         let stored = &self.saver.stored;
         let game =
-            load(&self.site, &old.id, clock, old.last_output, inbox, stored, Notice::Restored);
+            load(&self.shared, &old.id, clock, old.last_output, inbox, stored, Notice::Restored);
         self.game = game.map_err(|error| error.to_string())?;
-        self.game.stage().barred = barred;
-        self.game.stage().phase = Phase::Stopped(stopped_at);
+        self.game.core().barred = barred;
+        self.game.core().phase = Phase::Stopped(stopped_at);
         self.gathering = Some(Gathering::new(Suspicion::None, clock.now()));
         Ok(false)
     }
@@ -437,27 +438,26 @@ impl Runner {
         mut alarm: Pin<&mut Sleep>,
     ) -> Poll<Option<Mail>> {
         let is_paused = self.is_paused();
-        let stage = self.game.stage();
-        let _is_idle = self.saver.poll_write(context, stage);
+        let core = self.game.core();
+        let _is_idle = self.saver.poll_write(context, core);
         if is_paused {
-            stage.restart_waits();
+            core.restart_waits();
         }
-        let clock = stage.clock;
+        let clock = core.clock;
         let now = clock.now();
-        stage.exchange(context, now);
+        core.exchange(context, now);
         if let Poll::Ready(Some(mail)) = mailbox.poll_recv(context) {
             return Poll::Ready(Some(mail));
         }
         let next_event = match &self.gathering {
-            Some(gathering) if !is_paused && gathering.is_done(stage) => Some(Duration::ZERO),
-            None if !is_paused => stage.next_work(now),
+            Some(gathering) if !is_paused && gathering.is_done(core) => Some(Duration::ZERO),
+            None if !is_paused => core.next_work(now),
             _ => Some(now + PAUSE_CHECK_INTERVAL),
         };
         let departure = self.departure.as_ref().map(|(.., until)| *until);
-        let next =
-            next_event.into_iter().chain(self.saver.next_write(stage)).chain(departure).min();
+        let next = next_event.into_iter().chain(self.saver.next_write(core)).chain(departure).min();
         let is_due = next.is_some_and(|time| time <= now);
-        if is_due || self.saver.dead_end(stage).is_some() || self.is_over() {
+        if is_due || self.saver.dead_end(core).is_some() || self.is_over() {
             return Poll::Ready(None);
         }
         let Some(deadline) = next.and_then(|time| clock.instant(time)) else {
@@ -472,14 +472,14 @@ impl Runner {
     pub(super) async fn await_write(&mut self) {
         self.saver.hurry();
         self.inbox.set_activity(Activity::Saving);
-        poll_fn(|context| self.saver.poll_write(context, self.game.stage())).await;
+        poll_fn(|context| self.saver.poll_write(context, self.game.core())).await;
         self.inbox.set_activity(Activity::Other);
     }
 }
 
 /// Makes a game from the save `stored`. Unless it is new, its first event is `arrival`.
 fn load(
-    site: &Arc<Site>,
+    shared: &Arc<HostShared>,
     id: &str,
     clock: RoomClock,
     last_output: OutputId,
@@ -487,8 +487,8 @@ fn load(
     stored: &[u8],
     arrival: Notice,
 ) -> Result<Box<dyn Game>> {
-    let rules = &site.kind.rules;
-    let room = site.kind.path(id);
+    let rules = &shared.kind.rules;
+    let room = shared.kind.path(id);
     let mut save = Save::decode(stored)?;
     let mut fitted = fields::fit(rules, &save)?;
     if rules.version > save.annex.version && !fitted.unknown.is_empty() {
@@ -501,14 +501,14 @@ fn load(
     save.annex.unknown = fitted.unknown;
     save.annex.release = rules.release;
     save.annex.version = rules.version;
-    save.annex.history.trial = None;
+    save.annex.history.crash_marker = None;
     save.annex.handed_over_at = None;
     let is_restored = arrival == Notice::Restored;
     if !save.is_new() && save.notices.first() != Some(&arrival) {
         save.notices.insert(0, arrival);
     }
-    let mut stage =
-        Stage::restore(Arc::clone(site), id.to_owned(), clock, last_output, inbox, save);
-    stage.arrive(is_restored);
-    (rules.load)(&fitted.state, stage)
+    let mut core =
+        RoomCore::restore(Arc::clone(shared), id.to_owned(), clock, last_output, inbox, save);
+    core.arrive(is_restored);
+    (rules.load)(&fitted.state, core)
 }

@@ -14,13 +14,13 @@ use tokio::time::timeout_at;
 
 use super::failure::{History, PROBATION};
 use super::fields;
+use super::host_shared::HostShared;
 use super::kind::Kind;
 use super::listing::Entry;
-use super::occupant::Occupant;
+use super::room_core::RoomCore;
+use super::room_seat::RoomSeat;
 use super::rules::Game;
 use super::save::Save;
-use super::site::Site;
-use super::stage::Stage;
 use crate::api::{Error, ErrorKind, Result};
 use crate::node::{Claim, ClaimError, DurableError};
 
@@ -98,9 +98,9 @@ impl Saver {
     }
 
     /// Has the room saved within `Room::SAVE_INTERVAL` of an event at `now`.
-    pub(super) fn note_event(&mut self, site: &Site, now: Duration) {
+    pub(super) fn note_event(&mut self, shared: &HostShared, now: Duration) {
         if !std::mem::replace(&mut self.is_dirty, true) {
-            let due = now.saturating_add(self.kind.rules.save_interval - site.save_beat());
+            let due = now.saturating_add(self.kind.rules.save_interval - shared.save_beat());
             self.save_at = Some(self.save_at.map_or(due, |at| at.min(due)));
         }
     }
@@ -110,25 +110,24 @@ impl Saver {
         self.batching = None;
     }
 
-    pub(super) fn next_write(&self, stage: &Stage) -> Option<Duration> {
-        let is_urgent = self.listed.is_none() || stage.needs_save();
+    pub(super) fn next_write(&self, core: &RoomCore) -> Option<Duration> {
+        let is_urgent = self.listed.is_none() || core.needs_save();
         let due = if is_urgent { Duration::ZERO } else { self.save_at? };
         self.write.is_none().then_some(due.max(self.retry_at))
     }
 
     /// Returns why the room cannot go on, if it waits for a save that will not succeed.
-    pub(super) fn dead_end(&self, stage: &Stage) -> Option<&Error> {
-        let is_over =
-            self.gives_up_at.is_some_and(|at| stage.is_finished || at <= stage.clock.now());
-        self.save_failure.as_ref().filter(|_| is_over && stage.needs_save() && self.write.is_none())
+    pub(super) fn dead_end(&self, core: &RoomCore) -> Option<&Error> {
+        let is_over = self.gives_up_at.is_some_and(|at| core.is_finished || at <= core.clock.now());
+        self.save_failure.as_ref().filter(|_| is_over && core.needs_save() && self.write.is_none())
     }
 
     pub(super) fn snapshot(&self, game: &mut dyn Game) -> Result<Save> {
         let rules = &self.kind.rules;
         // A room whose state cannot be saved must still be able to finish.
-        if game.stage().is_finished {
+        if game.core().is_finished {
             let stored = Save::decode(&self.stored)?;
-            let mut save = game.stage().begin_save(stored.state);
+            let mut save = game.core().begin_save(stored.state);
             save.annex = stored.annex;
             save.annex.history = History::default();
             return Ok(save);
@@ -137,10 +136,10 @@ impl Saver {
         // A type may write what it cannot read, as when it skips a field that has no default.
         (rules.check)(&state)
             .map_err(|error| Error::conversion(format!("its JSON does not read back: {error}")))?;
-        let stage = game.stage();
-        let lost = fields::take_outdated(&mut stage.annex.unknown, &state)?;
+        let core = game.core();
+        let lost = fields::take_outdated(&mut core.annex.unknown, &state)?;
         if !lost.is_empty() {
-            let room = self.kind.path(&stage.id);
+            let room = self.kind.path(&core.id);
             let fields = fields::describe(&lost);
             tracing::warn!(
                 room,
@@ -148,36 +147,36 @@ impl Saver {
                 "unknown fields are dropped, because their object has changed"
             );
         }
-        let now = stage.clock.now();
+        let now = core.clock.now();
         // A restore extends the kept places, so a panic at the end of one comes again that late.
-        let has_places = stage.annex.roster.kept_places() > 0;
+        let has_places = core.annex.roster.kept_places() > 0;
         let wait = if has_places { self.kind.rules.reconnection_timeout } else { Duration::ZERO };
         if now > (self.arrived_at + PROBATION).saturating_add(wait) {
-            stage.annex.history.forget(now);
+            core.annex.history.forget(now);
         }
-        Ok(stage.begin_save(state))
+        Ok(core.begin_save(state))
     }
 
     /// Starts to write the save and the listing, as far as they are due.
     pub(super) fn begin_write(&mut self, game: &mut dyn Game, now: Duration) {
-        let stage = game.stage();
-        if self.next_write(stage).is_none_or(|time| time > now) {
+        let core = game.core();
+        if self.next_write(core).is_none_or(|time| time > now) {
             return;
         }
         let failure =
             self.save_failure.as_ref().map(|error| format!("it cannot be saved: {error}"));
-        let entry = Entry::of(stage, failure.or_else(|| self.move_failure.clone()));
-        let id = stage.id.clone();
-        let ends_hold = stage.is_held;
-        let is_durable = stage.needs_durable_save;
-        let is_awaited = stage.needs_save();
-        let input_cost = stage.unsaved_input_cost;
-        let beat = (!is_awaited && self.listed.is_some()).then(|| stage.site.next_save_beat());
+        let entry = Entry::of(core, failure.or_else(|| self.move_failure.clone()));
+        let id = core.id.clone();
+        let ends_hold = core.is_held;
+        let is_durable = core.needs_durable_save;
+        let is_awaited = core.needs_save();
+        let input_cost = core.unsaved_input_cost;
+        let beat = (!is_awaited && self.listed.is_some()).then(|| core.shared.next_save_beat());
         let (batching, hurried) = oneshot::channel();
         self.batching = Some(batching);
         let mut snapshot = None;
-        if stage.needs_save() || self.save_at.is_some_and(|time| time <= now) {
-            self.save_at = stage.next_stamp(now);
+        if core.needs_save() || self.save_at.is_some_and(|time| time <= now) {
+            self.save_at = core.next_stamp(now);
             self.is_dirty = false;
             snapshot = Some(self.snapshot(game).map(Save::encode));
         }
@@ -203,8 +202,12 @@ impl Saver {
     }
 
     /// Is ready when no write is under way.
-    pub(super) fn poll_write(&mut self, context: &mut Context<'_>, stage: &mut Stage) -> Poll<()> {
-        if stage.needs_save() {
+    pub(super) fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        core: &mut RoomCore,
+    ) -> Poll<()> {
+        if core.needs_save() {
             self.hurry();
         }
         let Some(write) = &mut self.write else { return Poll::Ready(()) };
@@ -212,15 +215,15 @@ impl Saver {
         self.write = None;
         // The task is cancelled only when the runtime shuts down.
         if let Ok(written) = written {
-            self.end_write(written, stage);
+            self.end_write(written, core);
         }
         Poll::Ready(())
     }
 
-    fn end_write(&mut self, written: Written, stage: &mut Stage) {
+    fn end_write(&mut self, written: Written, core: &mut RoomCore) {
         let Written { saved, ends_hold, is_awaited, input_cost, listed } = written;
-        let now = stage.clock.now();
-        let room = || self.kind.path(&stage.id);
+        let now = core.clock.now();
+        let room = || self.kind.path(&core.id);
         if let Err(error) = &listed {
             tracing::warn!(room = room(), %error, "a room is not listed");
             self.retry_at = now + RETRY_DELAY;
@@ -229,9 +232,9 @@ impl Saver {
         match saved {
             Some(Ok(save)) => {
                 self.stored = save;
-                stage.seats.iter_mut().for_each(Occupant::confirm_save);
-                stage.is_held &= !ends_hold;
-                stage.needs_durable_save &= !ends_hold;
+                core.seats.iter_mut().for_each(RoomSeat::confirm_save);
+                core.is_held &= !ends_hold;
+                core.needs_durable_save &= !ends_hold;
                 self.gives_up_at = None;
                 if self.save_failure.take().is_some() {
                     self.listed = None;
@@ -250,8 +253,8 @@ impl Saver {
                     (ErrorKind::Refused | ErrorKind::Conversion, _) => Some(now),
                     _ => None,
                 };
-                stage.has_seat_change |= stage.seats.iter().any(Occupant::waits_for_save);
-                stage.unsaved_input_cost = stage.unsaved_input_cost.max(input_cost);
+                core.has_seat_change |= core.seats.iter().any(RoomSeat::waits_for_save);
+                core.unsaved_input_cost = core.unsaved_input_cost.max(input_cost);
                 self.save_failure = Some(error);
                 self.retry_at = now + RETRY_DELAY;
                 self.save_at = Some(self.retry_at);

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::occupant::{Farewell, Occupant};
+use super::room_core::{RoomCore, Sender};
+use super::room_seat::{Farewell, RoomSeat};
 use super::save::Notice;
-use super::stage::{Sender, Stage};
 use super::timeline::Phase;
 use super::wire::{Ending, cost};
 
@@ -69,14 +69,14 @@ enum Alarm {
     Disposal,
 }
 
-impl Stage {
+impl RoomCore {
     /// Returns when there is next something to do, if no message arrives before.
     pub(super) fn next_work(&self, now: Duration) -> Option<Duration> {
         if self.is_held || self.is_finished {
             return None;
         }
-        if let Some(check) = self.next_reunion_check() {
-            let is_idle = self.notices.is_empty() && self.next_to_reunite(now).is_none();
+        if let Some(check) = self.next_reconnect_check() {
+            let is_idle = self.notices.is_empty() && self.next_to_rejoin(now).is_none();
             return Some(if is_idle { check } else { now });
         }
         if !self.notices.is_empty()
@@ -109,7 +109,7 @@ impl Stage {
 
     /// Returns `true` if an input from before `time` may still come, or waits for space.
     fn expects_input(&self, time: Duration) -> bool {
-        let is_earlier = |seat: &Occupant| seat.first_arrival().is_some_and(|at| at < time);
+        let is_earlier = |seat: &RoomSeat| seat.first_arrival().is_some_and(|at| at < time);
         self.seats.iter().any(|seat| seat.is_awaited() || is_earlier(seat))
     }
 
@@ -119,8 +119,8 @@ impl Stage {
             if let Some(notice) = self.notices.pop_front() {
                 return Some(self.step_of(notice));
             }
-            if self.reunion.is_some() {
-                match self.serve_seat(self.next_to_reunite(now)?, now) {
+            if self.reconnect_wait.is_some() {
+                match self.serve_seat(self.next_to_rejoin(now)?, now) {
                     None => continue,
                     step => return step,
                 }
@@ -211,7 +211,7 @@ impl Stage {
             }
         }
         let due = alarm.map_or(Duration::MAX, |(due, _)| *due);
-        let is_early = |seat: &Occupant| seat.first_arrival().is_none_or(|at| at < due);
+        let is_early = |seat: &RoomSeat| seat.first_arrival().is_none_or(|at| at < due);
         let count = self.seats.len();
         for index in (1..=count).map(|step| (self.schedule.turn + step) % count) {
             let seat = &self.seats[index];

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use futures_util::{Sink, Stream, StreamExt};
 
 use super::game::Room;
-use super::queues::Line;
+use super::queues::RawSeat;
 use super::rules::from_json;
 use crate::api::{Arg, Error, Json, Result};
 
@@ -19,19 +19,19 @@ use crate::api::{Arg, Error, Json, Result};
 /// the player keeps the place, unless you call [`Seat::leave`].
 #[derive(Debug)]
 pub struct Seat<R> {
-    pub(super) line: Line,
+    pub(super) raw_seat: RawSeat,
     room: PhantomData<fn() -> R>,
 }
 
 impl<R: Room> Seat<R> {
-    pub(super) const fn new(line: Line) -> Self {
-        Self { line, room: PhantomData }
+    pub(super) const fn new(raw_seat: RawSeat) -> Self {
+        Self { raw_seat, room: PhantomData }
     }
 
     /// Returns the id of the room.
     #[must_use]
     pub fn room_id(&self) -> &str {
-        &self.line.room
+        &self.raw_seat.room
     }
 
     /// Returns how many inputs of this player are in the room's save, counting those of the player's
@@ -40,7 +40,7 @@ impl<R: Room> Seat<R> {
     /// The count starts anew ten minutes after a player has left, or when 1,024 others have since.
     #[must_use]
     pub fn saved_inputs(&self) -> u64 {
-        self.line.queues.saved_inputs()
+        self.raw_seat.queues.saved_inputs()
     }
 
     /// Queues an input. Waits while 1 MiB of inputs are not yet in the room's save.
@@ -51,7 +51,7 @@ impl<R: Room> Seat<R> {
     /// # Cancel safety
     /// A cancelled call sends nothing.
     pub async fn send(&mut self, input: R::Input) -> Result<()> {
-        poll_fn(|context| self.line.queues.poll_space(context)).await;
+        poll_fn(|context| self.raw_seat.queues.poll_space(context)).await;
         Pin::new(self).start_send(input)
     }
 
@@ -72,7 +72,7 @@ impl<R: Room> Seat<R> {
     /// # Errors
     /// Fails if the seat has ended with an error.
     pub async fn leave(&mut self) -> Result<()> {
-        poll_fn(|context| self.line.queues.poll_leave(context)).await
+        poll_fn(|context| self.raw_seat.queues.poll_leave(context)).await
     }
 }
 
@@ -80,7 +80,7 @@ impl<R: Room> Stream for Seat<R> {
     type Item = Result<R::Output>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.line.queues.poll_output(context).map(|next| next.map(|json| from_json(&json?)))
+        self.raw_seat.queues.poll_output(context).map(|next| next.map(|json| from_json(&json?)))
     }
 }
 
@@ -88,11 +88,11 @@ impl<R: Room> Sink<R::Input> for Seat<R> {
     type Error = Error;
 
     fn poll_ready(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
-        self.line.queues.poll_space(context).map(Ok)
+        self.raw_seat.queues.poll_space(context).map(Ok)
     }
 
     fn start_send(self: Pin<&mut Self>, input: R::Input) -> Result<()> {
-        self.line.queues.push_input(Json(input).to_bytes()?)
+        self.raw_seat.queues.push_input(Json(input).to_bytes()?)
     }
 
     /// Does nothing, because inputs are sent without a flush.
@@ -101,6 +101,6 @@ impl<R: Room> Sink<R::Input> for Seat<R> {
     }
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
-        self.line.queues.poll_leave(context)
+        self.raw_seat.queues.poll_leave(context)
     }
 }

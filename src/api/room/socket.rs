@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::queues::Line;
+use super::queues::RawSeat;
 use super::rules::from_json;
 use super::save::is_default;
 use super::seat::Seat;
@@ -102,18 +102,18 @@ pub async fn serve<R, E>(
     let (outgoing, incoming) = socket.split();
     let incoming = pin!(incoming.map(Result::ok));
     let outgoing = pin!(outgoing.sink_map_err(drop));
-    run(joined.map(|seat| seat.line), incoming, outgoing).await
+    run(joined.map(|seat| seat.raw_seat), incoming, outgoing).await
 }
 
 fn run<'a>(
-    joined: Result<Line>,
+    joined: Result<RawSeat>,
     incoming: Incoming<'a>,
     mut outgoing: Outgoing<'a>,
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
         let is_failed_join = joined.as_ref().is_err_and(awaits_release);
         let outcome = match joined {
-            Ok(line) => match pass(&line, incoming, &mut outgoing).await {
+            Ok(raw_seat) => match pass(&raw_seat, incoming, &mut outgoing).await {
                 Some(outcome) => outcome,
                 None => return Ok(()),
             },
@@ -143,15 +143,15 @@ fn awaits_release(error: &Error) -> bool {
 
 /// Returns how the seat has ended, or `None` if the socket has.
 async fn pass(
-    line: &Line,
+    raw_seat: &RawSeat,
     mut incoming: Incoming<'_>,
     outgoing: &mut Outgoing<'_>,
 ) -> Option<Result<()>> {
-    let queues = &line.queues;
+    let queues = &raw_seat.queues;
     let mut told = queues.saved_inputs();
     let known = queues.state.lock().is_known;
     let timed = |message, arrivals| Timed { message, at: queues.room_time(), arrivals };
-    let joined = ToClient::Joined { room_id: &line.room, saved: told, known };
+    let joined = ToClient::Joined { room_id: &raw_seat.room, saved: told, known };
     send(outgoing, &timed(joined, Vec::new())).await?;
     // This is bounded like the unsaved inputs, because each save causes a message.
     let mut arrivals = Vec::new();
@@ -194,7 +194,7 @@ async fn pass(
                 Err(error) => return Some(Err(error)),
             },
             Next::Message(text) => {
-                if let Err(error) = receive(line, &text?, &mut arrivals) {
+                if let Err(error) = receive(raw_seat, &text?, &mut arrivals) {
                     return Some(Err(error));
                 }
             }
@@ -202,8 +202,8 @@ async fn pass(
     }
 }
 
-fn receive(line: &Line, text: &str, arrivals: &mut Vec<u64>) -> Result<()> {
-    let queues = &line.queues;
+fn receive(raw_seat: &RawSeat, text: &str, arrivals: &mut Vec<u64>) -> Result<()> {
+    let queues = &raw_seat.queues;
     // A seat that is ending refuses an input. The client then sends it again to the next one.
     let push = |json: &RawValue| {
         let input = check_message(Bytes::copy_from_slice(json.get().as_bytes()));

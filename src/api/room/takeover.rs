@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use super::fields;
 use super::kind::Kind;
+use super::room_core::RoomClock;
 use super::save::Save;
-use super::stage::RoomClock;
 use crate::api::Error;
 
 /// Twice the time after which a predecessor takes the lease back.
@@ -32,7 +32,7 @@ pub(super) async fn yield_to_predecessor(kind: &Kind) {
              takes over again. Convert the save in Room::migrate, or stop the old instance to give \
              such matches up"
         );
-        if timeout(RETURN_TIMEOUT, node.game_server().steps_aside()).await.is_err() {
+        if timeout(RETURN_TIMEOUT, node.game_server().leaves_service()).await.is_err() {
             tracing::warn!("the old instance has not taken over again, so this release starts");
             return;
         }

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::occupant::Occupant;
+use super::room_core::RoomCore;
+use super::room_seat::RoomSeat;
 use super::save::Timer;
-use super::stage::Stage;
 use super::wire::{BURST_MAX, OutputId};
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);
@@ -64,7 +64,7 @@ impl Replay {
     }
 }
 
-impl Stage {
+impl RoomCore {
     pub(super) const fn is_replaying(&self) -> bool {
         matches!(self.phase, Phase::Replaying(_))
     }
@@ -200,7 +200,7 @@ impl Stage {
         // A room may tick without sending anything. It has then run until its next save at most.
         if let Some(tick) = first_tick.filter(|tick| *tick <= saved_at.saturating_add(interval)) {
             let limit = tick.saturating_add(interval).saturating_add(SAVE_TIME);
-            let inputs = self.seats.iter().flat_map(Occupant::arrivals).filter(|at| *at <= limit);
+            let inputs = self.seats.iter().flat_map(RoomSeat::arrivals).filter(|at| *at <= limit);
             stopped_at = inputs.fold(stopped_at, Duration::max);
             if is_suspected {
                 let span = interval.saturating_mul(2).min(SUSPECT_TICKS_MAX);
@@ -232,7 +232,7 @@ impl Stage {
             || self.clock.now() > replay.began_at + REPLAY_TIME_MAX;
         if is_spent && time < replay.stopped_at && !self.timers.is_empty() {
             tracing::warn!(
-                room = self.site.kind.path(&self.id),
+                room = self.shared.kind.path(&self.id),
                 skipped = ?(replay.stopped_at - time),
                 "a restored room has too many ticks to repeat; lower Room::SAVE_INTERVAL"
             );

@@ -13,8 +13,8 @@ use futures_util::future::{AbortHandle, BoxFuture, abortable};
 
 use super::failure::failed;
 use super::inbox::Post;
+use super::room_core::RoomCore;
 use super::rules::describe_panic;
-use super::stage::Stage;
 use crate::api::{Effect, Error, ErrorKind, Result};
 
 const WORK_MAX: usize = 1024;
@@ -86,7 +86,7 @@ impl Work {
     }
 }
 
-impl Stage {
+impl RoomCore {
     /// Runs `work`, and posts what it returns under `number`.
     pub(super) fn spawn(&self, number: u64, work: BoxFuture<'static, Post>) -> SideTask {
         let inbox = Arc::clone(&self.inbox);
@@ -96,7 +96,7 @@ impl Stage {
                 inbox.post(number, post);
             }
         };
-        let label = format!("background work of room {}", self.site.kind.path(&self.id));
+        let label = format!("background work of room {}", self.shared.kind.path(&self.id));
         // The game's future can also panic when a cancellation drops it.
         self.node.spawn_game(label, AssertUnwindSafe(deliver).catch_unwind().map(drop));
         SideTask(Some(task))
@@ -111,7 +111,7 @@ impl Stage {
             let text = format!("a room can have at most {WORK_MAX} background tasks at a time");
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
-        let room = self.site.kind.path(&self.id);
+        let room = self.shared.kind.path(&self.id);
         let label = name.to_owned();
         let work = AssertUnwindSafe(work).catch_unwind().map(move |outcome| {
             let outcome = outcome.unwrap_or_else(|panic| Err(failed(&describe_panic(&*panic))));

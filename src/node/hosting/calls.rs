@@ -66,7 +66,7 @@ impl Node {
     /// less than 5 s, as in an election, does not fail the check.
     #[must_use]
     pub fn health(&self) -> Health {
-        if self.game_server().is_aside() && !self.life().is_leaving() {
+        if self.game_server().is_out_of_service() && !self.life().is_leaving() {
             return Health::REPLACED;
         }
         let state = self.node_status().state;
@@ -95,7 +95,7 @@ impl Node {
         self.0.start.finish(self.fleet())
     }
 
-    /// Leaves, but steps aside if the rooms have not all moved within `time`.
+    /// Leaves, but goes out of service if the rooms have not all moved within `time`.
     pub(crate) async fn leave_within(&self, time: Duration) {
         let hurry = async {
             sleep(time).await;

@@ -38,7 +38,7 @@ pub(crate) struct GameServer {
     has_rooms: AtomicBool,
     /// Whether the game's server is known not to listen yet.
     is_starting: AtomicBool,
-    is_aside: watch::Sender<bool>,
+    is_out_of_service: watch::Sender<bool>,
     /// Whether a leave has run out of time.
     is_overdue: watch::Sender<bool>,
     /// Whether the rooms are to go. Each host of rooms is a receiver until they have gone.
@@ -62,7 +62,7 @@ impl GameServer {
             task_start: Once::new(),
             has_rooms: AtomicBool::new(false),
             is_starting: AtomicBool::new(false),
-            is_aside: watch::Sender::default(),
+            is_out_of_service: watch::Sender::default(),
             is_overdue: watch::Sender::default(),
             rooms: watch::Sender::default(),
             seats: watch::Sender::default(),
@@ -138,12 +138,12 @@ impl GameServer {
                 if stance != Stance::Serving {
                     tokio::select! {
                         biased;
-                        () = self.step_aside() => {}
+                        () = self.leave_service() => {}
                         () = self.prolong_hand_over(stance) => self.end_seats(),
                     }
                     self.consensus.end_preparation();
-                } else if self.is_aside() && !self.life.is_leaving() {
-                    for flag in [&self.seats, &self.rooms, &self.is_aside] {
+                } else if self.is_out_of_service() && !self.life.is_leaving() {
+                    for flag in [&self.seats, &self.rooms, &self.is_out_of_service] {
                         flag.send_replace(false);
                     }
                 }
@@ -168,8 +168,8 @@ impl GameServer {
         }
     }
 
-    async fn step_aside(&self) {
-        self.is_aside.send_replace(true);
+    async fn leave_service(&self) {
+        self.is_out_of_service.send_replace(true);
         self.rooms.send_replace(true);
         self.rooms.closed().await;
         self.end_seats();
@@ -183,24 +183,24 @@ impl GameServer {
     /// Steps aside because a leave has run out of time.
     pub(super) async fn hurry(&self) {
         self.is_overdue.send_replace(true);
-        self.step_aside().await;
+        self.leave_service().await;
     }
 
     pub(crate) async fn leave_is_overdue(&self) {
         reach(&self.is_overdue, true).await;
     }
 
-    pub(crate) fn is_aside(&self) -> bool {
-        *self.is_aside.borrow()
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        *self.is_out_of_service.borrow()
     }
 
-    pub(crate) async fn steps_aside(&self) {
-        reach(&self.is_aside, true).await;
+    pub(crate) async fn leaves_service(&self) {
+        reach(&self.is_out_of_service, true).await;
     }
 
-    /// Waits while the game is aside.
+    /// Waits while the game is out of service.
     pub(crate) async fn serves(&self) {
-        reach(&self.is_aside, false).await;
+        reach(&self.is_out_of_service, false).await;
     }
 
     /// Returns a delay that begins when a host is to release its rooms.

@@ -3,9 +3,9 @@
 //! The first process that needs it takes its claim, and runs it until it is idle. It stores nothing:
 //! if it ends, its players ask the next one.
 //!
-//! Release 0.6.0 asks no matchmaker, and creates rooms under another claim, the *turn*. Invariant:
-//! a room that the waiting players cannot fill is created only with the turn, so that the players
-//! of both releases meet.
+//! Release 0.6.0 asks no matchmaker, and creates rooms under another claim, the *creation lock*.
+//! Invariant: a room that the waiting players cannot fill is created only with the creation lock,
+//! so that the players of both releases meet.
 
 use std::time::Duration;
 
@@ -36,11 +36,11 @@ enum Event {
 
 struct Matchmaker {
     node: Node,
-    /// The name of the hash of open rooms, and of the turn.
+    /// The name of the hash of open rooms, and of the creation lock.
     key: String,
     queue: Queue,
     replies: OrdMap<Ticket, oneshot::Sender<Order>>,
-    turn: Option<Claim>,
+    creation_lock: Option<Claim>,
     /// The first part of the last id. It grows, so that ids sort by age.
     serial: u64,
     rng: StdRng,
@@ -63,7 +63,7 @@ pub(super) async fn connect(kind: &Kind, filter: &str) -> Result<Option<Conversa
             key: super::key(kind, filter),
             queue: Queue::new(kind.rules.max_clients),
             replies: OrdMap::new(),
-            turn: None,
+            creation_lock: None,
             serial: claim.epoch(),
             rng: StdRng::from_seed(node::random()?),
         };
@@ -118,19 +118,19 @@ impl Matchmaker {
             }
             while self.queue.has_waiting()
                 && self.give_out_places().await?
-                && let Some(turn) =
+                && let Some(creation_lock) =
                     self.node.take_claim(self.key.as_bytes(), Claim::KEEP, false).await?
             {
-                self.serial = self.serial.max(turn.epoch());
-                self.turn = Some(turn);
+                self.serial = self.serial.max(creation_lock.epoch());
+                self.creation_lock = Some(creation_lock);
             }
-            if !self.queue.needs_turn() {
-                self.turn = None;
+            if !self.queue.needs_creation_lock() {
+                self.creation_lock = None;
             }
         }
     }
 
-    /// Returns `true` if a creation waits for the turn.
+    /// Returns `true` if a creation waits for the creation lock.
     async fn give_out_places(&mut self) -> Result<bool> {
         let open: Vec<(String, String)> = self.node.db().hgetall(&self.key).await?;
         let open = open.into_iter().map(|(id, taken)| (id, taken.parse().ok())).collect();
@@ -138,14 +138,15 @@ impl Matchmaker {
             self.serial += 1;
             format!("{:x}{:08x}", self.serial, self.rng.random::<u32>())
         };
-        let plan = self.queue.plan(Instant::now(), &open, self.turn.is_some(), &mut new_id);
+        let plan =
+            self.queue.plan(Instant::now(), &open, self.creation_lock.is_some(), &mut new_id);
         for (ticket, order) in plan.orders {
             if let Some(reply) = self.replies.remove(&ticket) {
                 // A player who has gone reports that next.
                 let _nobody_waits = reply.send(order);
             }
         }
-        Ok(plan.wants_turn)
+        Ok(plan.wants_creation_lock)
     }
 }
 

@@ -8,7 +8,7 @@
 mod matchmaker;
 mod protocol;
 mod queue;
-mod unused_place;
+mod unanswered_join;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use self::protocol::{Conversation, Order, Report, Wish};
 use super::creation;
 use super::kind::Kind;
-use super::queues::Line;
+use super::queues::RawSeat;
 use super::relay::{self, JOIN_TIMEOUT};
 use super::rules::from_json;
 use crate::api::{Arg, Error, ErrorKind, Json, Result};
@@ -67,19 +67,19 @@ pub(super) async fn join_or_create(
     options: Bytes,
     filter: &str,
     create: &mut Create<'_>,
-) -> Result<Line> {
-    if let Some(id) = unused_place::find(kind, filter, player).await? {
+) -> Result<RawSeat> {
+    if let Some(id) = unanswered_join::find(kind, filter, player).await? {
         let error = match relay::join(kind, &id, player, options.clone()).await {
-            Ok(line) => return Ok(line),
+            Ok(raw_seat) => return Ok(raw_seat),
             Err(error) => error,
         };
         match error.code() {
             Some("NOROOM" | "FULL" | "LOCKED" | "FAILED") => {}
             // The room does not answer, and others may.
             None if error.kind() == ErrorKind::Unavailable
-                && !kind.node.game_server().is_aside() =>
+                && !kind.node.game_server().is_out_of_service() =>
             {
-                unused_place::forget(kind, filter, player).await?;
+                unanswered_join::forget(kind, filter, player).await?;
                 return Err(error);
             }
             _ => return Err(error),
@@ -94,7 +94,7 @@ async fn find_new_place(
     options: Bytes,
     filter: &str,
     create: &mut Create<'_>,
-) -> Result<Line> {
+) -> Result<RawSeat> {
     let began = Instant::now();
     let deadline = began + JOIN_TIMEOUT;
     let mut tried = OrdSet::new();
@@ -126,15 +126,15 @@ async fn find_new_place(
                 continue;
             }
         };
-        unused_place::note(kind, filter, player, &id).await?;
+        unanswered_join::note(kind, filter, player, &id).await?;
         let error = match relay::join(kind, &id, player, options.clone()).await {
-            Ok(line) => {
+            Ok(raw_seat) => {
                 matchmaker.send(Report::Joined).await;
                 // The fault was that room's, and not this player's.
                 if let Some(id) = broken {
                     let _is_hidden = publish(kind, filter, &id, None).await.is_ok();
                 }
-                return Ok(line);
+                return Ok(raw_seat);
             }
             Err(error) => error,
         };

@@ -2,7 +2,7 @@
 //!
 //! Free places are given out at once, the oldest room first. But a join may be refused, and leave a
 //! gap. Invariant: an empty room is begun only if enough players stay behind to replace all who
-//! are joining, or a player has waited for [`PATIENCE`].
+//! are joining, or a player has waited for [`HOLD_BACK_MAX`].
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::protocol::{Order, Report};
 
 /// How long a player is held back for a gap that the join of another may leave.
-const PATIENCE: Duration = Duration::from_secs(2);
+const HOLD_BACK_MAX: Duration = Duration::from_secs(2);
 /// How long players wait for a room that is being created for them. A second room would split them.
-const CREATION_PATIENCE: Duration = Duration::from_secs(8);
+const CREATION_WAIT_MAX: Duration = Duration::from_secs(8);
 /// How many rooms are created at a time.
 const CREATIONS_MAX: usize = 128;
 
@@ -31,18 +31,26 @@ struct Filling {
     /// The player who is creating it.
     creator: Option<Ticket>,
     /// Whether it is created for fewer players than it takes.
-    needs_turn: bool,
+    needs_creation_lock: bool,
     refusal: Option<Report>,
 }
 
 impl Filling {
     const fn new(taken: usize, now: Instant) -> Self {
-        Self { taken, joining: 0, ordered_at: now, creator: None, needs_turn: false, refusal: None }
+        Self {
+            taken,
+            joining: 0,
+            ordered_at: now,
+            creator: None,
+            needs_creation_lock: false,
+            refusal: None,
+        }
     }
 
     /// Returns `false` once the room or its creator seems to hang, and must not hold up the others.
     fn is_busy(&self, now: Instant) -> bool {
-        now < self.ordered_at + if self.creator.is_some() { CREATION_PATIENCE } else { PATIENCE }
+        now < self.ordered_at
+            + if self.creator.is_some() { CREATION_WAIT_MAX } else { HOLD_BACK_MAX }
     }
 }
 
@@ -58,8 +66,8 @@ struct Locking {
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) orders: Vec<(Ticket, Order)>,
-    /// Whether a creation waits for the turn.
-    pub(super) wants_turn: bool,
+    /// Whether a creation waits for the creation lock.
+    pub(super) wants_creation_lock: bool,
 }
 
 #[derive(Default)]
@@ -85,8 +93,8 @@ impl Queue {
         self.waiting.is_empty() && self.joining.is_empty()
     }
 
-    pub(super) fn needs_turn(&self) -> bool {
-        self.rooms.values().any(|room| room.creator.is_some() && room.needs_turn)
+    pub(super) fn needs_creation_lock(&self) -> bool {
+        self.rooms.values().any(|room| room.creator.is_some() && room.needs_creation_lock)
     }
 
     pub(super) fn add(&mut self, ticket: Ticket, tried: OrdSet<String>) {
@@ -109,12 +117,13 @@ impl Queue {
         self.joining.remove(&ticket);
     }
 
-    /// Gives out places. `open` must have been read after the last report, and after taking the turn.
+    /// Gives out places. `open` must have been read after the last report, and after taking the
+    /// creation lock.
     pub(super) fn plan(
         &mut self,
         now: Instant,
         open: &OpenRooms,
-        has_turn: bool,
+        has_creation_lock: bool,
         new_id: &mut dyn FnMut() -> String,
     ) -> Plan {
         self.settle(open);
@@ -135,13 +144,14 @@ impl Queue {
         while self.creations() < CREATIONS_MAX
             && let Some((ticket, players)) = self.next_founder(now)
         {
-            let needs_turn = players < self.size();
-            if needs_turn && !has_turn {
-                plan.wants_turn = true;
+            let needs_creation_lock = players < self.size();
+            if needs_creation_lock && !has_creation_lock {
+                plan.wants_creation_lock = true;
                 break;
             }
             let id = new_id();
-            let room = Filling { creator: Some(ticket), needs_turn, ..Filling::new(0, now) };
+            let room =
+                Filling { creator: Some(ticket), needs_creation_lock, ..Filling::new(0, now) };
             self.rooms.insert(id.clone(), room);
             self.send(ticket, &id, 0, now);
             plan.orders.push((ticket, Order::Create(id)));
@@ -218,6 +228,6 @@ impl Queue {
         }
         let uncertain = provided_for + busy().map(|room| room.joining).sum::<usize>();
         let has_reserve = uncertain == 0 || players >= uncertain + 2 * self.size();
-        (has_reserve || now >= ticket.0 + PATIENCE).then_some((ticket, players))
+        (has_reserve || now >= ticket.0 + HOLD_BACK_MAX).then_some((ticket, players))
     }
 }

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::time::Instant;
 
+use super::host_shared::HostShared;
 use super::inbox::{Inbox, Post};
-use super::occupant::{self, Occupant};
-use super::reunion::Reunion;
+use super::reconnect_wait::ReconnectWait;
+use super::room_seat::{self, RoomSeat};
 use super::rules::Rules;
 use super::save::{Annex, Notice, Save, Timer};
 use super::schedule::Schedule;
-use super::site::Site;
 use super::timeline::Phase;
 use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, OutputId, check_message, cost};
 use super::work::Work;
@@ -65,19 +65,19 @@ pub(super) struct Sender {
 }
 
 #[derive(Debug)]
-pub(super) struct Stage {
-    pub(super) site: Arc<Site>,
+pub(super) struct RoomCore {
+    pub(super) shared: Arc<HostShared>,
     pub(super) node: Node,
     pub(super) id: String,
     pub(super) clock: RoomClock,
     pub(super) metadata: Bytes,
-    pub(super) seats: Vec<Occupant>,
+    pub(super) seats: Vec<RoomSeat>,
     pub(super) notices: VecDeque<Notice>,
     pub(super) timers: OrdMap<String, Timer>,
     pub(super) annex: Annex,
     pub(super) schedule: Schedule,
     pub(super) phase: Phase,
-    pub(super) reunion: Option<Box<Reunion>>,
+    pub(super) reconnect_wait: Option<Box<ReconnectWait>>,
     /// The deadlines that the game has set before it was known when the room had stopped.
     pub(super) early_timers: OrdSet<String>,
     pub(super) work: Work,
@@ -104,10 +104,10 @@ pub(super) struct Stage {
     has_output: bool,
 }
 
-impl Stage {
+impl RoomCore {
     /// The room's outputs will be numbered from `last_output` on.
     pub(super) fn restore(
-        site: Arc<Site>,
+        shared: Arc<HostShared>,
         id: String,
         clock: RoomClock,
         last_output: OutputId,
@@ -116,10 +116,10 @@ impl Stage {
     ) -> Self {
         let now = clock.now();
         let work = Work::interrupted(std::mem::take(&mut save.annex.work));
-        let restore = |seat| Occupant::restore(seat, &save.outputs, &save.annex, now);
+        let restore = |seat| RoomSeat::restore(seat, &save.outputs, &save.annex, now);
         Self {
-            node: site.kind.node.clone(),
-            site,
+            node: shared.kind.node.clone(),
+            shared,
             id,
             clock,
             seats: save.seats.into_iter().map(restore).collect(),
@@ -129,7 +129,7 @@ impl Stage {
             annex: save.annex,
             schedule: Schedule::new(now),
             phase: Phase::Running,
-            reunion: None,
+            reconnect_wait: None,
             early_timers: OrdSet::new(),
             work,
             inbox,
@@ -149,7 +149,7 @@ impl Stage {
     }
 
     pub(super) fn rules(&self) -> &Rules {
-        &self.site.kind.rules
+        &self.shared.kind.rules
     }
 
     /// Returns `true` if the game or a seat waits for a save, or soon will for lack of space.
@@ -194,7 +194,7 @@ impl Stage {
     pub(super) fn send(&mut self, audience: Audience<'_>, json: Bytes) -> Result<()> {
         let output = check_message(json)?;
         let sender = self.sender.map(|sender| sender.seat);
-        let is_addressed = |seat: &Occupant| match audience {
+        let is_addressed = |seat: &RoomSeat| match audience {
             Audience::All => seat.is_player(),
             Audience::AllExcept(player) => seat.is_player() && seat.player != player,
             Audience::Player(player) => seat.is_player() && seat.player == player,
@@ -238,7 +238,7 @@ impl Stage {
     /// Sends the outputs to the seats, unless they wait for a save.
     pub(super) fn flush(&mut self) {
         if !self.is_held {
-            occupant::flush(&mut self.seats, self.clock);
+            room_seat::flush(&mut self.seats, self.clock);
         }
     }
 

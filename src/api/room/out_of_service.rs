@@ -1,4 +1,5 @@
-//! The part of rooms and joins when a game steps aside; see `src/node/hosting/game_server.rs`.
+//! The part of rooms and joins when a game goes out of service; see
+//! `src/node/hosting/game_server.rs`.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::departure;
 use super::exit::{Move, Reset};
 use super::host::Host;
 use super::kind::Kind;
-use super::queues::Line;
+use super::queues::RawSeat;
 use crate::api::{Effect, Error, ErrorKind, Result};
 
 /// How long a new player waits for the upload of the join, without which a crash undoes it.
@@ -21,20 +22,23 @@ pub(super) fn error() -> Error {
     Error::new(ErrorKind::Unavailable, "another instance takes over; connect again")
 }
 
-/// Reports a player's arrival, and runs its `join` unless the game steps aside.
-pub(super) async fn visit(kind: &Kind, join: impl Future<Output = Result<Line>>) -> Result<Line> {
+/// Reports a player's arrival, and runs its `join` unless the game goes out of service.
+pub(super) async fn visit(
+    kind: &Kind,
+    join: impl Future<Output = Result<RawSeat>>,
+) -> Result<RawSeat> {
     kind.node.note_visitor();
     let join = async {
-        let line = join.await?;
-        if line.queues.saved_inputs() == 0 && kind.node.consensus().needs_upload() {
+        let raw_seat = join.await?;
+        if raw_seat.queues.saved_inputs() == 0 && kind.node.consensus().needs_upload() {
             // The node logs a store that is slow or fails.
             let _is_stored = timeout(JOIN_UPLOAD_WAIT, kind.node.durable()).await == Ok(Ok(()));
         }
-        Ok(line)
+        Ok(raw_seat)
     };
     tokio::select! {
         biased;
-        () = kind.node.game_server().steps_aside() => Err(error().with_effect(Effect::Unknown)),
+        () = kind.node.game_server().leaves_service() => Err(error().with_effect(Effect::Unknown)),
         joined = join => joined,
     }
 }

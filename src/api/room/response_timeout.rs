@@ -31,7 +31,7 @@ pub(super) struct Watchlist(Mutex<Option<Vec<Watch>>>);
 #[derive(Debug)]
 struct Watch {
     queues: Arc<Queues>,
-    patience: Duration,
+    response_timeout: Duration,
     save_interval: Duration,
     heard: u64,
     since: Instant,
@@ -45,7 +45,7 @@ pub(super) async fn await_end(kind: &Kind, room: &str, queues: &Arc<Queues>) -> 
     let (end, waited) = oneshot::channel();
     let watch = Watch {
         queues: Arc::clone(queues),
-        patience: rules.patience(),
+        response_timeout: rules.response_timeout(),
         save_interval: rules.save_interval,
         heard: 0,
         since: Instant::now(),
@@ -116,6 +116,6 @@ impl Watch {
         }
         // A room answers an input with its next save at the latest.
         let interval = if state.is_connected() { self.save_interval } else { Duration::ZERO };
-        (!state.has_ended()).then(|| self.patience.saturating_add(interval))
+        (!state.has_ended()).then(|| self.response_timeout.saturating_add(interval))
     }
 }

@@ -10,9 +10,9 @@ use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::api::Result;
-use crate::api::room::absence;
 use crate::api::room::kind::Kind;
 use crate::api::room::save::Save;
+use crate::api::room::seat_liveness;
 
 /// Outlasts the tries of a client with its default settings.
 const NOTE_TTL: Duration = Duration::from_secs(6 * 60);
@@ -52,6 +52,6 @@ pub(super) async fn find(kind: &Kind, filter: &str, player: &str) -> Result<Opti
         return Ok(None);
     }
     let Some(seat) = seat else { return Ok(Some(id)) };
-    let end = absence::await_end(kind.node.clone(), seat.node, seat.seat, Duration::ZERO);
+    let end = seat_liveness::await_end(kind.node.clone(), seat.node, seat.seat, Duration::ZERO);
     Ok(timeout(END_TIMEOUT, Box::pin(end)).await.is_ok().then_some(id))
 }

@@ -29,7 +29,7 @@ const DEPARTURE_TIME: Duration = Duration::from_secs(60);
 pub(super) type Resources = Arc<dyn Any + Send + Sync>;
 
 #[derive(Debug)]
-pub(super) struct Site {
+pub(super) struct HostShared {
     pub(super) kind: Arc<Kind>,
     resources: Resources,
     /// When this host started, in the cluster's Unix time.
@@ -47,7 +47,7 @@ pub(super) struct Site {
     pub(super) has_warned_of_slow_auth: AtomicBool,
 }
 
-impl Site {
+impl HostShared {
     pub(super) fn new(kind: Arc<Kind>, resources: Resources, started: Duration) -> Self {
         Self {
             kind,
@@ -107,7 +107,7 @@ impl Site {
         self.is_cut_off.load(Ordering::Acquire)
     }
 
-    /// Keeps [`Site::is_cut_off`] up to date.
+    /// Keeps [`HostShared::is_cut_off`] up to date.
     pub(super) async fn watch_leader(self: Arc<Self>) {
         let Kind { node, name, .. } = &*self.kind;
         let mut agreed_at = Instant::now();

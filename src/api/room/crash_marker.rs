@@ -23,11 +23,11 @@ use crate::node::Claim;
 /// How long a room that is not suspected waits to be alone.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 /// A room that is not suspected lets the others catch up after this time.
-const TURN_MAX: Duration = Duration::from_secs(2);
+const EXCLUSIVE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The mark in the save of a room that is catching up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Trial {
+pub(super) struct CrashMarker {
     pub(super) release: u64,
     pub(super) epoch: u64,
     pub(super) is_alone: bool,
@@ -46,30 +46,30 @@ pub(super) enum Suspicion {
 }
 
 /// Keeps other rooms from catching up, as far as needed, until it is dropped.
-pub(super) struct Turn {
+pub(super) struct CatchUpGuard {
     pub(super) is_alone: bool,
     _end: oneshot::Sender<()>,
 }
 
-impl Turn {
+impl CatchUpGuard {
     pub(super) async fn take(
         kind: &Kind,
         epoch: u64,
         suspicion: Suspicion,
         has_inputs: bool,
     ) -> Self {
-        let turns = || Arc::clone(kind.node.room_turns());
+        let lock = || Arc::clone(kind.node.catch_up_lock());
         let alone = match suspicion {
-            Suspicion::Marked => Some(turns().write_owned().await),
+            Suspicion::Marked => Some(lock().write_owned().await),
             Suspicion::None if !has_inputs => None,
             Suspicion::None | Suspicion::Relapsed => {
-                timeout(WAIT_MAX, turns().write_owned()).await.ok()
+                timeout(WAIT_MAX, lock().write_owned()).await.ok()
             }
         };
         let is_alone = alone.is_some();
-        let shared = if is_alone { None } else { Some(turns().read_owned().await) };
+        let shared = if is_alone { None } else { Some(lock().read_owned().await) };
         let is_suspected = suspicion == Suspicion::Marked;
-        let time = if is_suspected { kind.rules.patience() } else { TURN_MAX };
+        let time = if is_suspected { kind.rules.response_timeout() } else { EXCLUSIVE_TIME_MAX };
         let (end, ended) = oneshot::channel();
         let db = kind.node.db();
         // Another task holds the lock, because an endless loop would block the room's for ever.
@@ -83,7 +83,7 @@ impl Turn {
     }
 }
 
-/// Returns the name of the key which says that a room was alone only at the start of its trial.
+/// Returns the name of the key which says that a room was alone only at the start of its catch-up.
 fn overtaken_key(epoch: u64) -> String {
     format!("quorate:overtaken:{epoch}")
 }
@@ -93,24 +93,26 @@ fn overtaken_key(epoch: u64) -> String {
 pub(super) async fn judge(kind: &Kind, save: &mut Save, path: &str, now: Duration) -> Suspicion {
     let rules = &kind.rules;
     let history = &mut save.annex.history;
-    let Some(trial) = history.trial.take() else {
+    let Some(crash_marker) = history.crash_marker.take() else {
         return if history.has_relapsed(now) { Suspicion::Relapsed } else { Suspicion::None };
     };
-    if !trial.is_alone || kind.node.db().exists(overtaken_key(trial.epoch)).await != Ok(false) {
+    if !crash_marker.is_alone
+        || kind.node.db().exists(overtaken_key(crash_marker.epoch)).await != Ok(false)
+    {
         return Suspicion::Marked;
     }
     let keep = rules.reconnection_timeout;
-    if trial.seats.is_empty() {
+    if crash_marker.seats.is_empty() {
         let reason = "processes keep dying, the last one during an event of this room";
         tracing::error!(room = path, reason, "a room is stopped; its save remains");
-        history.record(trial.release, now, true, reason);
-        if trial.release == rules.release {
+        history.record(crash_marker.release, now, true, reason);
+        if crash_marker.release == rules.release {
             save.fail_seats(|_| true, &format!("{reason}{OF_WHOLE_ROOM}"), now, keep);
         }
     } else {
         let reason = "two processes in a row have died, the second during this seat's last inputs";
-        tracing::error!(room = path, seats = trial.seats.len(), reason, "seats are ended");
-        save.fail_seats(|seat| trial.seats.contains(&seat), reason, now, keep);
+        tracing::error!(room = path, seats = crash_marker.seats.len(), reason, "seats are ended");
+        save.fail_seats(|seat| crash_marker.seats.contains(&seat), reason, now, keep);
     }
     Suspicion::Marked
 }

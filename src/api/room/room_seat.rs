@@ -13,11 +13,11 @@ use quorate_base::ids::NodeId;
 use quorate_base::ordered::OrdMap;
 use tokio::task::JoinSet;
 
-use super::absence;
 use super::inbox::Arrival;
 use super::port::SeatPort;
+use super::room_core::RoomClock;
 use super::save::{Annex, Progress, SavedSeat};
-use super::stage::RoomClock;
+use super::seat_liveness;
 use super::trunk::Trunk;
 use super::wire::{
     BACKLOG_MAX, BURST_MAX, Ending, Frame, FromSeat, MESSAGE_MAX, OutputId, ToSeat, cost,
@@ -38,7 +38,7 @@ const REPLACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How far the game has checked a join.
 #[derive(Debug, Default)]
-pub(super) enum Clearance {
+pub(super) enum AuthState {
     #[default]
     None,
     /// `Room::authenticate` runs in this task.
@@ -51,12 +51,12 @@ pub(super) enum Clearance {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Occupant {
+pub(super) struct RoomSeat {
     pub(super) seat: u64,
     /// Is empty for a call.
     pub(super) player: String,
     pub(super) options: Option<Bytes>,
-    pub(super) clearance: Clearance,
+    pub(super) auth_state: AuthState,
     /// Whether this seat replaces another, and so needs no free place.
     pub(super) had_place: bool,
     /// Whether the game has been told of this seat.
@@ -72,7 +72,7 @@ pub(super) struct Occupant {
     /// The node that holds the other end.
     node: NodeId,
     /// While there is no connection, the task that finds out whether the seat has ended.
-    absence: Option<JoinSet<()>>,
+    liveness_check: Option<JoinSet<()>>,
     /// Until when deadlines wait for the inputs that the seat may send again.
     awaited_until: Option<Duration>,
     /// Once the player has joined again, when this seat ends at the latest.
@@ -127,7 +127,7 @@ pub(super) enum Farewell {
     Drop,
 }
 
-impl Occupant {
+impl RoomSeat {
     pub(super) fn new(seat: u64, player: String, options: Option<Bytes>) -> Self {
         Self { seat, player, options, ..Self::default() }
     }
@@ -203,11 +203,11 @@ impl Occupant {
     }
 
     pub(super) const fn is_being_authenticated(&self) -> bool {
-        matches!(self.clearance, Clearance::Pending { .. })
+        matches!(self.auth_state, AuthState::Pending { .. })
     }
 
     pub(super) const fn is_authorized(&self) -> bool {
-        matches!(self.clearance, Clearance::Authorized)
+        matches!(self.auth_state, AuthState::Authorized)
     }
 
     /// Returns `true` if the seat is expected to send inputs again.
@@ -219,7 +219,7 @@ impl Occupant {
     pub(super) fn check_return(&mut self, host: &Node, now: Duration) {
         if self
             .awaited_until
-            .is_some_and(|until| until <= now || !absence::is_member(host, self.node))
+            .is_some_and(|until| until <= now || !seat_liveness::is_member(host, self.node))
         {
             self.awaited_until = None;
         }
@@ -258,23 +258,23 @@ impl Occupant {
         if !self.has_joined && !self.is_authorized() {
             return Poll::Ready(());
         }
-        let absence = self.absence.get_or_insert_default();
-        if absence.is_empty() {
-            let end = absence::await_end(host.clone(), self.node, self.seat, timeout);
-            absence.spawn(host.task("absent seat").watch(end));
+        let liveness_check = self.liveness_check.get_or_insert_default();
+        if liveness_check.is_empty() {
+            let end = seat_liveness::await_end(host.clone(), self.node, self.seat, timeout);
+            liveness_check.spawn(host.task("absent seat").watch(end));
         }
-        absence.poll_join_next(context).map(drop)
+        liveness_check.poll_join_next(context).map(drop)
     }
 
     pub(super) fn attach(&mut self, number: u64, arrival: Arrival, now: Duration) {
         let is_legacy = arrival.options.is_none();
         self.confirm_outputs(arrival.ticket.received);
-        self.absence = None;
+        self.liveness_check = None;
         self.node = arrival.node;
         self.has_news = true;
         // The verdict would come under the number of the old channel.
         if self.is_being_authenticated() {
-            self.clearance = Clearance::None;
+            self.auth_state = AuthState::None;
         }
         let wait = if is_legacy { LEGACY_RESEND_TIME } else { RETURN_TIMEOUT };
         self.awaited_until = self.has_joined.then(|| now + wait);
@@ -490,7 +490,7 @@ impl Occupant {
 }
 
 /// Sends the seats what is due. An output crosses each trunk once, however many seats get it.
-pub(super) fn flush(seats: &mut [Occupant], clock: RoomClock) {
+pub(super) fn flush(seats: &mut [RoomSeat], clock: RoomClock) {
     let mut has_more = false;
     for seat in &mut *seats {
         if seat.has_news {
@@ -517,7 +517,7 @@ pub(super) fn flush(seats: &mut [Occupant], clock: RoomClock) {
             rest = others;
         }
     }
-    seats.iter_mut().filter(|seat| seat.has_news).for_each(Occupant::send_progress);
+    seats.iter_mut().filter(|seat| seat.has_news).for_each(RoomSeat::send_progress);
 }
 
 impl Connection {
