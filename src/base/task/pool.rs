@@ -45,7 +45,7 @@ pub struct Pool {
 struct State {
     queue: VecDeque<Arc<Job>>,
     /// What each thread is doing, by its number.
-    threads: BTreeMap<u64, Option<Turn>>,
+    threads: BTreeMap<u64, Option<RunningPoll>>,
     started: u64,
     blocked: usize,
     sleeping: usize,
@@ -54,7 +54,7 @@ struct State {
 }
 
 /// A poll that is under way.
-struct Turn {
+struct RunningPoll {
     name: Arc<str>,
     checks: u32,
 }
@@ -151,7 +151,9 @@ impl Pool {
                 state.sleeping -= 1;
                 state.is_waking = false;
             };
-            state.threads.insert(number, Some(Turn { name: Arc::clone(&job.name), checks: 0 }));
+            state
+                .threads
+                .insert(number, Some(RunningPoll { name: Arc::clone(&job.name), checks: 0 }));
             self.wake_thread(state);
             woken = job.poll();
         }
@@ -174,10 +176,10 @@ impl Pool {
     fn replace_blocked_threads(self: &Arc<Self>) -> Vec<Arc<str>> {
         let state = &mut *self.state.lock();
         let mut names = Vec::new();
-        for turn in state.threads.values_mut().flatten() {
-            turn.checks = turn.checks.saturating_add(1);
-            state.blocked += usize::from(turn.checks == BLOCKED_CHECKS);
-            names.extend((turn.checks == REPORTED_CHECKS).then(|| Arc::clone(&turn.name)));
+        for running in state.threads.values_mut().flatten() {
+            running.checks = running.checks.saturating_add(1);
+            state.blocked += usize::from(running.checks == BLOCKED_CHECKS);
+            names.extend((running.checks == REPORTED_CHECKS).then(|| Arc::clone(&running.name)));
         }
         while state.threads.len() < self.size + state.blocked.min(SPARES_MAX) {
             let pool = Arc::clone(self);
@@ -196,7 +198,8 @@ impl Pool {
     /// Returns `true` if tasks wait, and every thread has been blocked for seconds.
     pub fn is_stuck(&self) -> bool {
         let state = self.state.lock();
-        let is_lost = |it: &Option<Turn>| it.as_ref().is_some_and(|it| it.checks > REPORTED_CHECKS);
+        let is_lost =
+            |it: &Option<RunningPoll>| it.as_ref().is_some_and(|it| it.checks > REPORTED_CHECKS);
         !state.queue.is_empty() && state.threads.values().all(is_lost)
     }
 }

@@ -18,7 +18,7 @@ pub struct Folder(PathBuf);
 
 /// A guard for a named lock, released on drop or when the process exits.
 #[derive(Debug)]
-pub struct Turn(#[expect(dead_code, reason = "it is held, not used")] File);
+pub struct LockGuard(#[expect(dead_code, reason = "it is held, not used")] File);
 
 /// The mode of a named lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl Folder {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub fn turn(&self, name: &str, share: Share) -> Result<Option<Turn>, Error> {
+    pub fn turn(&self, name: &str, share: Share) -> Result<Option<LockGuard>, Error> {
         let path = self.0.join(name);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
@@ -123,7 +123,7 @@ impl Folder {
         }
         // The file may have been removed or replaced between opening and locking it.
         let is_current = is_at(&file, &path).map_err(self.io_error())?;
-        Ok(is_current.then_some(Turn(file)))
+        Ok(is_current.then_some(LockGuard(file)))
     }
 
     fn io_error(&self) -> impl Fn(io::Error) -> Error + use<'_> {

@@ -29,7 +29,9 @@ use quorate_base::time::Timestamp;
 
 pub use self::error::Error;
 pub use self::evidence::{Claim, Evidence};
-pub use self::folder::{Folder, Share, Turn};
+/// The earlier name of [`LockGuard`].
+pub use self::folder::LockGuard as Turn;
+pub use self::folder::{Folder, LockGuard, Share};
 #[doc(hidden)]
 pub use self::kernel::{KernelLocks, LockMark};
 pub use self::memory::MemoryHost;

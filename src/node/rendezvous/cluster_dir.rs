@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_base::ids::NodeId;
 use quorate_base::ordered::{OrdMap, OrdSet};
-use quorate_disk::locks::{self, Folder, Place, Share, Turn};
+use quorate_disk::locks::{self, Folder, LockGuard, Place, Share};
 use quorate_net::transport::Secret;
 use rand::TryRng;
 
@@ -64,12 +64,12 @@ impl ClusterDir {
     }
 
     /// Tries to take the startup lock: exclusively to bootstrap, shared to join.
-    pub(super) fn startup_lock(&self, share: Share) -> Result<Option<Turn>, Error> {
+    pub(super) fn startup_lock(&self, share: Share) -> Result<Option<LockGuard>, Error> {
         Ok(self.0.turn(STARTUP_LOCK, share)?)
     }
 
     /// Takes the entry lock if it is free. Only its holder may join or leave.
-    pub(super) fn entry_lock(&self) -> Result<Option<Turn>, Error> {
+    pub(super) fn entry_lock(&self) -> Result<Option<LockGuard>, Error> {
         Ok(self.0.turn(ENTRY_LOCK, Share::Alone)?)
     }
 

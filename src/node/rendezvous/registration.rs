@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use quorate_base::ids::NodeId;
 use quorate_base::time::timeouts;
 use quorate_data::keyspace::Keyspace;
-use quorate_disk::locks::{Place, Share, Turn};
+use quorate_disk::locks::{LockGuard, Place, Share};
 use quorate_net::transport::Secret;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -62,9 +62,9 @@ enum Stage {
     /// Leaving as the last member. No process can bootstrap or register meanwhile.
     Last {
         #[expect(dead_code, reason = "it is held, not used")]
-        entry_lock: Turn,
+        entry_lock: LockGuard,
         /// `None` if a joining process held the lock for too long.
-        startup_lock: Option<Turn>,
+        startup_lock: Option<LockGuard>,
     },
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_base::ids::Label;
 use quorate_base::ordered::ColdSort;
 use quorate_base::time::timeouts;
-use quorate_disk::locks::{Folder, Share, Turn};
+use quorate_disk::locks::{Folder, LockGuard, Share};
 use quorate_net::transport::Secret;
 use tokio::time::{Instant, sleep};
 
@@ -132,7 +132,7 @@ impl FleetFolder {
     }
 }
 
-async fn lock_cluster_name(root: &Folder, cluster: &Label) -> Result<Turn, Error> {
+async fn lock_cluster_name(root: &Folder, cluster: &Label) -> Result<LockGuard, Error> {
     let started = Instant::now();
     while started.elapsed() < JOIN_TIMEOUT {
         if let Some(turn) = root.turn(&format!("{cluster}.turn"), Share::Alone)? {

@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use quorate_base::time::timeouts;
 use quorate_cluster::{ALL_LOST, CopyMode, Record, decide_alone};
 use quorate_data::keyspace::Limits;
-use quorate_disk::locks::{Place, Share, Turn};
+use quorate_disk::locks::{LockGuard, Place, Share};
 use quorate_net::transport::Secret;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -243,7 +243,7 @@ impl Startup<'_> {
         Ok(true)
     }
 
-    async fn entry_lock(&self) -> Result<Turn, Error> {
+    async fn entry_lock(&self) -> Result<LockGuard, Error> {
         loop {
             if let Some(entry_lock) = self.dir.entry_lock()? {
                 return Ok(entry_lock);
