@@ -1,6 +1,10 @@
-//! Checks that a node other than the leader could use the store, and lets it lead if need be.
+//! Checks that a node could use the object store before the cluster depends on it.
 //!
-//! Invariant: a newcomer waits for its access only while the fleet is better off without it.
+//! Only the leader uploads to the store, so a wrong key on another node would go unnoticed until
+//! that node leads. A new node therefore tests its access before it becomes ready, and each voter
+//! tests it periodically. A leader whose own key is refused passes the leadership on.
+//!
+//! Invariant: a new node waits for its access only while the cluster is better off without it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

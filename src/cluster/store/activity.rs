@@ -1,4 +1,9 @@
-//! What the program reports about its server and its players, and what follows for the lease. Pure.
+//! Tracks whether this process's game server is listening and getting players. It does no I/O.
+//!
+//! When two containers cannot reach each other, only the one that holds the lease in the object
+//! store may serve, and that should be the one to which the platform sends the players. From the
+//! program's reports, this file derives whether the process should ask for the lease, and how much
+//! it needs one that it holds. `hand_over_policy.rs` compares the two.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! Lets nodes find each other through the store: the leader lists the replicas in `head.seeds`.
+//! Lets nodes that have no list of hosts find their cluster through the object store.
 //!
-//! Invariant: the list is only a hint, and a stranger to the store dials no address in it.
+//! The leader lists the replicas' addresses in the object `head.seeds`, and a node without a leader
+//! dials them. Invariant: the list is only a hint, and a process of an unrelated service (see
+//! `owners.rs`) dials no address in it.
 
 use std::net::SocketAddr;
 

@@ -1,9 +1,14 @@
-//! Keeps replaced chains for a while, restores earlier states from them, and removes old objects.
+//! Keeps earlier states in the object store for point-in-time restores, loads them, and deletes the
+//! objects that are no longer needed.
 //!
-//! A *record* is an object `history/END-SEQUENCE-SECONDS` in the format of a head. It has the chain
-//! whose snapshot has that sequence number, and which was the fleet's state up to that Unix time in
-//! milliseconds. It expires that many seconds later, whatever a later leader's settings say.
-//! Invariant: a chain's record is written before any head replaces the chain, if it has room.
+//! The stored copy is a *chain*: a snapshot and the log entries after it. Each new snapshot begins
+//! a new chain. The old one is then described by a *record*, an object
+//! `history/END-SEQUENCE-SECONDS` in the format of `head.rs`. Its snapshot has that sequence
+//! number, and it was the cluster's state up to the Unix time `END`, in milliseconds. It expires
+//! that many seconds later, whatever a later leader's settings say.
+//!
+//! Invariant: a chain's record is written before the chain is replaced, if the store has room for
+//! it.
 
 use quorate_base::time::{Timestamp, timeouts};
 use quorate_data::keyspace::{Keyspace, Limits};

@@ -1,8 +1,9 @@
-//! Checks that the stored copy can be restored.
+//! Checks that the copy of the state in the object store can still be restored, so that a missing
+//! or damaged object is found while the cluster can replace it.
 //!
-//! The leader compares the listing with its head, and reads each object back in its turn. Damage
-//! makes a new snapshot due. Invariant: the head is released only with a chain that has passed a
-//! check since the last write.
+//! The leader compares the store's listing with the objects that the copy needs, and reads them
+//! back a few at a time. Damage makes a new snapshot due. Invariant: the last node releases the
+//! lease only with a copy that has passed a check since the last write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! One object in which a game keeps what makes its next start quicker.
+//! Reads and writes one object in the object store, in which a game caches results that make its
+//! next start quicker, such as the analysis of its code.
 //!
-//! Invariant: nothing depends on it. Any release may replace it, and it displaces no history from a
-//! store that is full.
+//! Invariant: nothing depends on this object. Any release may replace it, and no earlier state is
+//! deleted to make room for it in a store that is full.
 
 use bytes::Bytes;
 use quorate_disk::object_store::{Condition, Error};

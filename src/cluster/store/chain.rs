@@ -1,8 +1,9 @@
-//! Writes and loads the objects of a chain.
+//! Writes a snapshot and the log entries after it to the object store, and loads the state from
+//! them again. Together they are called a *chain*.
 //!
-//! A run is a stream of frames, each with its length in 8 bytes, cut into sealed objects. A frame is
-//! a chunk of a snapshot, or an index with its entry. Invariant: a name never gets other contents,
-//! so a write that lands late does no harm.
+//! The data is written in *runs*. A run is a stream of frames, each with its length in 8 bytes, cut
+//! into encrypted objects. A frame is a chunk of a snapshot, or an index with its entry. Invariant:
+//! an object's name never gets other contents, so a write that lands late does no harm.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, stream};

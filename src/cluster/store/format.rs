@@ -1,4 +1,8 @@
-//! The bytes of the head, and of the other objects that any of the fleet's secrets opens.
+//! Encodes and encrypts the small control objects in the object store, in a way that earlier
+//! releases can read.
+//!
+//! The most important one is the *head*, which holds the lease and names the stored snapshot and
+//! log entries (the *chain*). Any of the cluster's secrets decrypts these objects.
 //!
 //! ```text
 //! object   length of the wrap (1 byte), a random key wrapped with each secret, sealed contents

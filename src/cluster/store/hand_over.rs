@@ -1,8 +1,14 @@
-//! Hands the lease to a successor that asks for it through the store, and resumes if that fails.
+//! Hands the lease in the object store to another process, for deploys in which the old and the new
+//! container cannot reach each other.
 //!
-//! docs/internals/hand-over.md has the steps, and `hand_over_policy.rs` decides. The release is
-//! that of a last node; see `renewal.rs`.
-//! Invariant: after a release, this node serves only on the permit of a new renewal or acquisition.
+//! Only the holder of the lease may serve. The new process asks for it by writing an object
+//! (`request.rs`), and `hand_over_policy.rs` decides. The holder lets its program save, stores its
+//! last write, and releases the lease as the last node of a cluster does; see `renewal.rs`. If the
+//! successor does not take the lease, the holder resumes. docs/internals/hand-over.md has the
+//! steps.
+//!
+//! Invariant: after a release, this node serves only once it has renewed or acquired the lease
+//! again.
 
 use std::time::Duration;
 

@@ -1,7 +1,10 @@
-//! Decides whether the holder of the lease hands it to a process that asks for it. Pure.
+//! Decides whether the holder of the object store's lease hands it to a process that asks for it.
+//! It does no I/O.
 //!
-//! docs/internals/hand-over.md has the rules. Invariant: they decide only who serves. The lease
-//! keeps two processes from serving, whatever is decided here.
+//! Only the holder may serve, so the lease should go where it is needed most: to the new process of
+//! a deploy, or else to the process that the players reach. docs/internals/hand-over.md has the
+//! rules. Invariant: they decide only who serves. The lease keeps two processes from serving at
+//! once, whatever is decided here.
 
 use quorate_base::ids::{FormationId, NodeId};
 use serde::{Deserialize, Serialize};

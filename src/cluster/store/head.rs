@@ -1,6 +1,11 @@
-//! The head: the one object that names the stored copy and the cluster that may serve. Pure.
+//! Defines the *head*: the one object in the object store that says which cluster holds the lease
+//! to serve, and which other objects make up the stored copy of the state.
 //!
-//! The order of the fields is the stored format; see `format.rs`.
+//! That copy is a [`Chain`]: a snapshot and the log entries after it. The head changes only by
+//! conditional writes, so it also fences a former holder. A *tenure* lasts from one acquisition of
+//! the lease to the next.
+//!
+//! This file does no I/O. The order of the fields is the stored format; see `format.rs`.
 
 use std::time::Duration;
 

@@ -1,7 +1,10 @@
-//! Runs a leader's work for the store, for as long as it leads.
+//! Starts the leader's tasks for the object store when this node is elected, and stops them when it
+//! no longer leads.
 //!
-//! Renewals, uploads, checks, pruning and outage promises run side by side, so that a slow request
-//! of one delays no other. Invariant: only these tasks change the attachment, one change at a time.
+//! The tasks renew the lease, upload the log, check the stored copy, delete old objects, and keep
+//! the cluster serving during an outage of the store. They run side by side, so that a slow request
+//! of one delays no other. Invariant: only these tasks change the store's record in the replicated
+//! state (the *attachment*), one change at a time.
 
 use std::sync::Arc;
 use std::time::Duration;

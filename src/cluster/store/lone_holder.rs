@@ -1,9 +1,12 @@
-//! Lets a successor skip the wait for a lease whose only holder has provably ended.
+//! Lets a restarted single-node cluster take the object store's lease at once, instead of waiting
+//! for it to expire.
 //!
-//! The only replica of a fleet names its kernel locks in the head. If they are free, that process
-//! has ended, but it might have passed its permit on. So it gives no other node a permit or a vote
-//! while the head may have its mark. A failing store must not block a deploy for long, so a mark
-//! counts only for [`MARK_TIME`], which both sides read from the same kernel's clock.
+//! That is safe if the old holder has provably ended. So the only replica of a cluster takes kernel
+//! locks, and names them in a *mark* in the lease object, the head. If the locks are free, that
+//! process has ended, but it might have passed its right to serve (its *permit*) on. So it gives no
+//! other node a permit or a vote while the head may have its mark. A failing store must not block a
+//! deploy for long, so a mark counts only for [`MARK_TIME`], which both sides read from the same
+//! kernel's clock.
 //!
 //! For the first [`SOLE_COPY_TIME`] of that, the holder also gives no node a copy of the state. A
 //! successor that is so quick need not wait for a call from a node with newer writes than the store.

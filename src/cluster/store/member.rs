@@ -1,7 +1,11 @@
-//! Shares the leader's permit with each replica, and stores the last writes when a fleet stops.
+//! Shares the leader's lease on the object store with the other replicas, and stores the last
+//! writes when the whole cluster stops.
 //!
-//! A shared permit lets a new leader serve at once. The same call tells the leader each replica's
-//! setting and ticket. Invariant: it is sent only at feature level 5, which every member understands.
+//! A leader may serve only until its last renewal of the lease runs out. That time is its *permit*.
+//! Each replica regularly asks the leader for the rest of it, so that a new leader can serve at
+//! once. The same call tells the leader which store the replica is configured with, and its ticket
+//! (see `outage.rs`). Invariant: the call is sent only at feature level 5, at which every member
+//! understands it.
 
 use std::time::Duration;
 

@@ -1,9 +1,18 @@
-//! The fleet's copy in an object store, and the lease that says which side may serve.
+//! Keeps a copy of the cluster's state in an object store (an S3 bucket or a folder), so that the
+//! state survives the loss of all machines. A lease in the same store ensures that only one side of
+//! a network partition serves.
 //!
-//! The released type `Store` is the data folder instead. docs/internals/store.md has the
-//! rules and terms, and `recovery/machine/acquisition.rs` continues from the copy. Invariant: a
-//! node without the setting, in a cluster without an attachment, runs no timer and sends no message
-//! for any of this.
+//! One object, the *head*, holds the lease and names the stored copy. It changes only by
+//! conditional writes. The copy is a *chain*: a snapshot and the log entries after it. The leader
+//! uploads the entries and renews the lease. Each renewal gives it a *permit*, which is the time
+//! until which it may serve. A cluster that uses a store is *attached* to it: its replicated state
+//! has the store's address.
+//!
+//! docs/internals/store.md has the rules, and `recovery/machine/acquisition.rs` continues from the
+//! copy. The released type `Store` is unrelated: it is a node's data folder.
+//!
+//! Invariant: a node that has no store in its settings, in a cluster that is not attached, runs no
+//! timer and sends no message for any of this.
 
 pub(super) mod access;
 pub(super) mod activity;

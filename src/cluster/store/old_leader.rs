@@ -1,6 +1,8 @@
-//! Finds out the store's state under a leader of release 0.7 or earlier, which publishes only a text.
+//! Finds out whether the object store works, and how much of the log it has, while the leader runs
+//! release 0.7 or earlier.
 //!
-//! Invariant: no other code reads the text of a store's failure.
+//! Such a leader reports only an error text, which this file classifies. Invariant: no other code
+//! reads the text of a store's failure.
 
 use quorate_disk::object_store::Error;
 use quorate_raft::replica::wire::{FailureKind, PermitReply, StoreFailure, StoreState, Stored};

@@ -1,4 +1,5 @@
-//! The settings of a store, and the intervals that follow from them.
+//! The settings of the object store that keeps a copy of the state, and the intervals for uploads,
+//! lease renewals and checks that follow from them.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

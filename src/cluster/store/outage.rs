@@ -1,9 +1,15 @@
-//! The list of tickets, and the promises that let a fleet serve while its store fails.
+//! Lets a cluster keep serving while the object store is down and its lease there cannot be
+//! renewed.
 //!
-//! A voter with a ticket may take the head while the others are silent. So a leader that cannot
-//! renew needs each holder's promise not to. Most holders also waive their tickets then, after
-//! which their silence no longer matters. Invariant: a process never gives this promise while its
-//! acquisition may succeed.
+//! The lease ensures that only one side of a partition serves. While the other nodes are silent, a
+//! voter may take an expired lease if it has a *ticket*, and the replicated state lists all
+//! tickets. So a leader that cannot renew stays safe if every holder of a ticket promises not to
+//! take the lease for a while. This file collects these *outage promises*, gives them, and
+//! maintains the list. Most holders also waive their tickets when they promise, after which their
+//! silence no longer matters.
+//!
+//! Invariant: a process never gives this promise while its own attempt to take the lease may still
+//! succeed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,10 @@
-//! The services that own a store, and what a process of another one may do. Pure.
+//! Keeps a process of another service, such as a preview or a developer's machine, from taking over
+//! the object store of a production cluster.
 //!
-//! This guards against copied variables, not against an attacker who has the secret.
+//! The store names the services that own it. This file decides whether a process is an owner, may
+//! only join the running cluster, or may only read. It does no I/O.
+//!
+//! This guards against copied environment variables, not against an attacker who has the secret.
 //! docs/internals/hand-over.md has the rules.
 
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,12 @@
-//! Lets a new formation continue the chain that its state was loaded from.
+//! Spares a cluster that has restarted from the object store the upload of a new snapshot.
 //!
-//! A founder ends the dead sessions and changes the attachment outside the log. It does both with
-//! entries, which the chain then gets before those of the new log. Invariant: replaying the chain
-//! with these entries gives exactly the state that the formation has begun with.
+//! The store has a snapshot and the log entries after it (a *chain*). The node that restarts the
+//! cluster changes the loaded state outside the Raft log: it ends the dead sessions, and records
+//! the new lease. It makes these changes by applying ordinary entries, which are kept here, and
+//! appended to the chain before those of the new log.
+//!
+//! Invariant: replaying the chain with these entries gives exactly the state that the new Raft log
+//! begins with.
 
 use quorate_data::command::{Action, Entry};
 use quorate_data::keyspace::Keyspace;

@@ -1,4 +1,5 @@
-//! Opens a store, and reads and writes its head.
+//! Opens an object store (an S3 bucket or a folder), and reads and conditionally writes its *head*:
+//! the one object that holds the lease and names the stored copy of the state.
 //!
 //! Invariant: each write of the head goes through [`Remote::write`], which keeps to the provider's
 //! limit on the rate of writes to one object.

@@ -1,8 +1,12 @@
-//! The leader's writes of the head: it attaches the cluster, renews the lease, and releases or
-//! retires the store.
+//! The leader's loop that renews the cluster's lease in the object store.
 //!
-//! Invariant: a leader writes only over a head of its own tenure that no later leader has written.
-//! After any failure it reads the head again, and a read gives no permit.
+//! A renewal is a conditional write of one object, the *head*, which also names the latest uploads.
+//! The same loop begins to use a new store, releases the lease when the last node stops, and
+//! retires a store that the cluster no longer uses.
+//!
+//! Invariant: a leader writes only over a head that no later leader has written, and only if no
+//! other cluster has acquired the lease since its own did. After any failure it reads the head
+//! again, and a read alone gives no right to serve.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Asks the holder of the lease for it, where no packet passes between containers.
+//! Asks the holder of the object store's lease to hand it over, on platforms whose containers
+//! cannot reach each other.
 //!
 //! The request is the object `head.asking`, and its counter shows that the asker is alive.
 //! `hand_over.rs` has the holder's side. Invariant: a request allows nothing. The asker still takes
-//! only a head that is released or has lapsed.
+//! only a lease that is released or has expired.
 
 use std::time::Duration;
 

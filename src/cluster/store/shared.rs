@@ -1,4 +1,5 @@
-//! The shared state of the store's tasks, and what operators are told about it.
+//! The state that this node's tasks for the object store share, such as the last read of the lease
+//! and recent failures. Also describes the store's problems for operators.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

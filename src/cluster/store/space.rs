@@ -1,7 +1,10 @@
-//! Limits the size of the history, and gives it up when the store has no room for a write.
+//! Keeps the object store from filling up with the earlier states that are kept for point-in-time
+//! restores (the *history*).
 //!
-//! Any process that writes makes room, because a start must write before it can lead. Invariant: no
-//! object is deleted that the head's current chain has, or that a later head can add.
+//! The history has a size limit. When a write finds the store full, garbage and the oldest history
+//! are deleted, and the write is repeated. Any process that writes makes room, because a starting
+//! node must write before it can lead. Invariant: no object is deleted that the current copy of the
+//! state has, or that a later write can add to it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

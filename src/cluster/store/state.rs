@@ -1,8 +1,9 @@
-//! The store's state: whether it is usable, and how far it has the log.
+//! Tells every node whether the object store works, and up to which index it has the log.
 //!
-//! Only the leader writes to the head, so only the leader can judge that. It publishes its verdict
-//! with each permit, and a gateway passes it on to light nodes. Readiness, the waits for an upload
-//! and the status all read this copy. A node without a leader records its own reads instead.
+//! Only the leader uploads, so only the leader can judge that. It sends its verdict to the replicas
+//! along with its lease (see `member.rs`), and they pass it on to the nodes without a copy of the
+//! state. Readiness, the waits for an upload and the status all read this node's copy of the
+//! verdict. A node without a leader records its own reads of the store instead.
 
 use std::sync::Arc;
 

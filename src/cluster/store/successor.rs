@@ -1,8 +1,11 @@
-//! Tells a leader that a node outside its network waits for the lease.
+//! Warns a leader, through the object store, that a node which it cannot reach is waiting for the
+//! lease.
 //!
-//! Such a node has no ticket, and takes the head once the renewals stop. It announces itself in the
-//! object `head.waiting`. Invariant: a leader that has read a current notice serves only on the
-//! permits of its renewals, which end before the lease lapses.
+//! During an outage of the store, a leader normally keeps serving because its voters promise not to
+//! take the lease (see `outage.rs`). A node outside its network gives no such promise, and takes
+//! the lease once the renewals stop. So it announces itself in the object `head.waiting`.
+//! Invariant: a leader that has read a current notice serves only for as long as its renewals
+//! allow, which ends before the lease expires.
 
 use quorate_base::codec;
 use quorate_base::ids::{FormationId, NodeId};

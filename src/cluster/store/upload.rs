@@ -1,8 +1,9 @@
-//! The leader's uploads of entries and snapshots, and the removal of old ones.
+//! The leader's task that uploads committed log entries and snapshots to the object store, and
+//! removes old ones.
 //!
-//! There is no queue: entries come from the log, and a snapshot follows if the log has dropped them.
-//! Invariant: uploads begin after this leader's first write of the head. Until then, an earlier
-//! leader could still replace the chain and delete its objects.
+//! There is no queue: entries come from the Raft log, and a snapshot follows if the log has dropped
+//! them. Invariant: uploads begin after this leader's first renewal of the lease. Until then, an
+//! earlier leader could still replace the stored copy and delete its objects.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! Uploads on demand, for callers who wait until their writes would survive the loss of a machine.
+//! Starts an upload to the object store at once for callers who wait until their writes would
+//! survive the loss of a machine.
 //!
-//! `cluster/durability.rs` has the caller's side. Invariant: only the spread of the votes, or a head
-//! that the store has confirmed, counts as proof.
+//! No upload is needed if the voters are spread so that each commit is on two machines.
+//! `cluster/durability.rs` has the caller's side. Invariant: only that spread, or an upload that
+//! the store has confirmed, counts as proof.
 
 use std::time::Duration;
 

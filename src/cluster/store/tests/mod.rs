@@ -1,4 +1,5 @@
-//! Tests of the stored objects, without a cluster. The simulator's plans test the protocol.
+//! Tests of the objects in the object store, without a cluster: their formats, loading, checks and
+//! deletion. The simulator tests the lease protocol.
 
 mod space;
 

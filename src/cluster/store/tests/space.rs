@@ -1,4 +1,5 @@
-//! Tests of the history's limit, and of a store that is full.
+//! Tests of the size limit on the earlier states in the object store, and of what is deleted when
+//! the store is full.
 
 use bytesize::ByteSize;
 use parking_lot::Mutex;
