@@ -1,6 +1,9 @@
-//! Answers the calls of nodes that want to begin a formation, have begun one, or return to this one.
+//! Answers other nodes' calls during a bootstrap or a recovery.
 //!
-//! The machine decides about promises. Invariant: an answer describes the log after the promise.
+//! A node that wants to start a new Raft history (a *formation*) asks the others for the ends of
+//! their logs and for their promises to follow it, and then announces that it has begun. A node
+//! that erases its log asks to be admitted. `machine` decides about promises. Invariant: an answer
+//! describes the log as it is after the promise.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The promise of a node without a cluster to take part in exactly one bootstrap.
+//! Keeps nodes that start together from forming several clusters: a node without a cluster promises
+//! to take part in exactly one bootstrap.
 //!
 //! Invariant: if several nodes try to bootstrap at once, only one can get all the promises that it
 //! needs.

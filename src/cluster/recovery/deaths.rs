@@ -1,10 +1,11 @@
-//! Ends the sessions of processes that are proven dead without waiting for `session_timeout`, and
-//! replaces a dead leader.
+//! Detects at once that another process on this host has died, because the kernel has released its
+//! lock file. Ends that process's session without waiting for `session_timeout`, and starts an
+//! election if it was the leader.
 //!
-//! Checks this host's locks, and informs this node and the leader, which may run on another host.
-//! Invariant: a session is reported only if its process has certainly exited. An in-memory node
-//! never restarts, so a free lock is proof. A durable node may restart on another host, so its lock
-//! must also have been seen held during that session or leadership.
+//! It informs this node and the leader, which may run on another host. Invariant: a session is
+//! reported only if its process has certainly exited. An in-memory node never restarts, so a free
+//! lock is proof. A durable node may restart on another host, so its lock must also have been seen
+//! held during that session or leadership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,10 +1,9 @@
-//! Bootstraps a cluster, or joins an existing one.
+//! Gets a new node into a cluster: it bootstraps one, starts one from a backup, or joins an
+//! existing one.
 //!
-//! Has the steps of a node that is in no cluster. `node/fleet/bootstrap.rs` decides when it may
-//! bootstrap. Invariants: a founder has the promise of every node that it can reach; a member of a
-//! cluster gives no promise.
-//!
-//! The founder is the node that initiates the bootstrap and writes the first log entry.
+//! `node/fleet/bootstrap.rs` decides when the node may bootstrap. The *founder* is the node that
+//! initiates the bootstrap and writes the first log entry. Invariants: every node that a founder
+//! can reach has promised to join it; a member of a cluster gives no such promise.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,9 @@
-//! `quorate recover`: continues without the missing machines, at an operator's command.
+//! Implements `quorate recover`, by which an operator restarts a cluster that has lost its
+//! majority, without waiting for the missing machines.
 //!
-//! The new formation stays on the same branch, so it replaces any state that the missing machines
-//! bring back. Only if no copy is left, it begins a new lineage, which yields to one that returns.
-//!
-//! A lineage is everything that descends from one empty start or restored backup. Within one branch
-//! of it, a later formation makes the earlier ones obsolete, and their state is not merged.
+//! The restarted cluster counts as the successor of the old one. So it replaces any state that the
+//! missing machines bring back, and that state is not merged. Only if no copy is left does it begin
+//! an unrelated, empty history (a new *lineage*), which gives way to the old one if that returns.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Keeps the state of a cluster that this node has left, for `node/fleet/merge.rs`.
+//! Holds the state of a cluster that this node has left at the end of a split, until
+//! `node/fleet/merge.rs` has merged it into the cluster that the node has joined.
 
 use std::sync::Arc;
 

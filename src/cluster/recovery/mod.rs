@@ -1,8 +1,11 @@
-//! Bootstrap, and recovery from a dead leader, a lost majority or an obsolete formation.
+//! Starts a cluster, and gets it running again when Raft alone cannot: after the loss of the
+//! majority, a stop of all nodes, or a split into two clusters. Also replaces a dead leader without
+//! waiting for a timeout.
 //!
-//! A formation is one unbroken Raft history. Raft cannot continue without a majority, so a survivor
-//! then starts a new formation as its only voter, and the others join it. Within its branch, a
-//! formation has at most one successor that acknowledges writes.
+//! A *formation* is one unbroken Raft history. Raft cannot continue without a majority, so a
+//! survivor (the *founder*) then starts a new formation as its only voter, and the others join it.
+//! If the old formation may have continued elsewhere, the new one begins a *branch*. Within its
+//! branch, a formation has at most one successor that acknowledges writes.
 //!
 //! `machine` decides every such change, and `driver` is the one task that performs it. The other
 //! files gather evidence, answer other nodes, or send requests to the driver:

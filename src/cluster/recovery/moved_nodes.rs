@@ -1,6 +1,7 @@
-//! Finds nodes that have moved to another host with their data and left a lock file on this one.
+//! Keeps a node that has moved to another host with its data from looking dead on this one.
 //!
-//! A lock is voided only if its node replied after the lock was found free.
+//! Such a node leaves a free lock file behind, which would otherwise prove its death. A lock is
+//! voided only if its node replied after the lock was found free.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

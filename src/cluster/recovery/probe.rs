@@ -1,8 +1,8 @@
-//! The probe: asks any node of the fleet about its cluster, the copies on its machine, and the
-//! deaths that it can prove.
+//! The call by which a recovery learns what another node knows: which cluster it is in, which
+//! copies of the state its machine has, and which nodes it can prove dead.
 //!
-//! Has both sides of the call. `decision` judges the answers. Invariant: a node is reported dead
-//! only if its memory is gone.
+//! This file has both sides of the call, and `decision` judges the answers. Invariant: a node is
+//! reported dead only if its memory is gone.
 
 use std::net::SocketAddr;
 use std::slice;

@@ -1,4 +1,7 @@
-//! Tells the followers whether their leader has a quorum.
+//! Tells the followers when their leader has lost or regained its quorum.
+//!
+//! A leader without a quorum still sends heartbeats, so the followers could not otherwise tell that
+//! a recovery may be needed.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! Restarts the engine when its timeouts change, because it reads them only at startup.
+//! Adapts Raft's timeouts to the round-trip times between the nodes, and restarts the Raft engine
+//! when they change, because it reads them only at startup.
 //!
-//! Chooses the round-trip time that scales the timeouts, and when this node restarts.
-//! `replica/restart.rs` honours the old engine's promises. Invariant: the leader restarts last and
-//! hands over first, so writes wait for at most one planned leader change.
+//! `replica/restart.rs` honours the read leases that the old engine has promised. Invariant: the
+//! leader restarts last and hands over first, so writes wait for at most one planned leader change.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

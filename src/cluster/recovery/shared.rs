@@ -1,4 +1,5 @@
-//! The shared state of the recovery's tasks, and the facts that they give to the machine.
+//! The state that this node's tasks for bootstrap and recovery share. Also gathers the facts about
+//! the node that the recovery's state machine gets with each event.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;

@@ -1,4 +1,9 @@
-//! Runs the tasks of the store, and watches its head while this node has no leader.
+//! Watches the lease in the object store while this node has no leader, so that a recovery knows
+//! when it has expired.
+//!
+//! A node that finds no cluster also tells the holder that it is waiting, or asks it for the lease.
+//! A leader that finds that another cluster has taken the lease drops its log, in order to join
+//! that one. This file also starts all other tasks of the store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! Gathers the fast path's evidence: this machine's locks, and the answers of the other survivors.
+//! Gathers the evidence for a fast recovery from a lost majority: which members' lock files on this
+//! machine are free, and what the other survivors answer. `machine/fast_decision` judges it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

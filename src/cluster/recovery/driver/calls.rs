@@ -1,4 +1,8 @@
-//! The calls to other nodes that the machine asks for. `answers` has their other side.
+//! Makes the network calls that the recovery's state machine asks for, and returns their results as
+//! events.
+//!
+//! These calls probe other nodes, ask them for their log positions and promises, and announce that
+//! this node has restarted the cluster. `answers` has their other side.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Holds the machine, so that every task can read it and only events change it.
+//! Holds the recovery's state machine behind a lock, so that every task can read it and only events
+//! change it.
 //!
-//! Invariant: no mutable reference to the machine leaves this file, and only the driver's task can
-//! pass an event that causes actions.
+//! Invariant: no mutable reference to the state machine leaves this file, and only the driver's
+//! task can pass an event that causes actions.
 
 use std::ops::Deref;
 

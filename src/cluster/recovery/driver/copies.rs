@@ -1,4 +1,7 @@
-//! Reads the state that a new formation begins with: from memory, a journal or the store.
+//! Loads the state from which this node restarts a cluster that Raft cannot continue.
+//!
+//! The state comes from this node's memory, from the log file (*journal*) that a dead process has
+//! left on this machine, or from the object store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,9 @@
-//! Performs a [`Change`]: stops the engine, changes the log and the state, and starts a new engine.
+//! Replaces this node's Raft engine: stops it, changes the log and the state as a [`Change`] says,
+//! and starts a new one.
 //!
-//! A new formation applies the whole old log, and starts a new log after it, so no membership of the
-//! old formation is ever replayed. Only the newest engine changes the state.
+//! That is how a node restarts a cluster as its only voter, moves to another cluster, drops its
+//! copy of the state, or adopts new timeouts. A restart applies the whole old log, and begins a new
+//! log after it, so no old membership is ever replayed. Only the newest engine changes the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Writes the store's head in order to begin a formation.
+//! Acquires the lease in the object store, which a node needs before it starts or restarts a
+//! cluster that uses one.
+//!
+//! The lease is acquired by a conditional write of one object, the *head*. For a new or restored
+//! cluster, this file also stores the first state.
 
 use std::sync::Arc;
 

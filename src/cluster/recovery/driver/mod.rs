@@ -1,9 +1,11 @@
-//! The one task that changes formations. It passes events to the machine, and performs its actions.
+//! The task that carries out recoveries. It passes events to the recovery's state machine, and
+//! performs the I/O that this asks for.
 //!
-//! It owns the [`EngineKey`], so no other code can replace the engine. Other tasks send it requests.
-//! The slow path, the fast path, a founding and a change each have one slot for their running
-//! operation, so a slow probe never delays a failover. Invariant: a change runs to its end, unless
-//! the node stops.
+//! It owns the [`EngineKey`], so no other code can replace the Raft engine. Other tasks send it
+//! requests. The check of the lock files (the fast path), the probes of other nodes (the slow
+//! path), an attempt to restart the cluster, and a change of the engine each have one slot for
+//! their running operation. So a slow probe never delays a failover. Invariant: a change runs to
+//! its end, unless the node stops.
 
 mod calls;
 pub(super) mod cell;

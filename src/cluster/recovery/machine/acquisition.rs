@@ -1,8 +1,9 @@
-//! Prepares an acquisition of the store's head, and reports what the state then has.
+//! Prepares this node's acquisition of the lease in the object store, so that it can restart the
+//! cluster, and reports whether writes may have been lost.
 //!
-//! `decision/store.rs` says when. An acquisition is a conditional write on the version that was
-//! watched, so it fails if the old side has renewed. The new formation serves only after its first
-//! renewal.
+//! `decision/store.rs` says when. The lease is in one object, the *head*. An acquisition is a
+//! conditional write on the version that this node has watched, so it fails if the old holder has
+//! renewed. The restarted cluster serves only after its first renewal.
 
 use std::time::Duration;
 

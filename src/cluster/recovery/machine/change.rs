@@ -1,4 +1,8 @@
-//! The reasons to replace the engine, when each is still due, and what follows it.
+//! Lists the reasons to replace this node's Raft engine, such as restarting the cluster, moving to
+//! another one, or adopting new timeouts.
+//!
+//! Changes wait in a queue, so this file also checks whether one is still due, and updates the
+//! recovery's state machine after it. `driver/engine.rs` performs them.
 
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_data::command::entry::Attachment;

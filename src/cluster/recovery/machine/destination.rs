@@ -1,8 +1,9 @@
-//! The formation for which a node has dropped its log, until that formation's snapshot arrives.
+//! Remembers which cluster a node is moving to, between dropping its old log and receiving that
+//! cluster's snapshot.
 //!
-//! Meanwhile no record of the node names the new formation, and gossip forgets its members during a
-//! cut. Invariant: the node keeps reporting those members, so that `decision` waits for them before
-//! it continues from an older state.
+//! In that time nothing else on the node names the new cluster, and gossip forgets its members
+//! during a partition. A recovery could then overlook it, and continue from an older state.
+//! Invariant: the node keeps reporting those members, so that `decision` waits for them.
 
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_raft::replica::record::Record;

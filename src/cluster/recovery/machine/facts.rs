@@ -1,4 +1,5 @@
-//! What the machine is told about its node and the fleet.
+//! The inputs of the recovery's state machine, which does no I/O itself: this node's present
+//! condition, and what gossip, DNS and the seed addresses show about the other nodes.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -1,8 +1,9 @@
-//! The fast path: continues a cluster as soon as this machine's locks allow it. `fast_decision`
-//! decides.
+//! Restarts a cluster within milliseconds when its voters have died on this machine, as their
+//! released lock files prove. `fast_decision` decides, and `slow_path` handles all other cases.
 //!
 //! Nothing changes while a leader has a quorum. If the majority is proven dead, the survivor with
-//! the newest log collects the promises of the others, and begins a founding.
+//! the newest log collects the others' promises to follow it. As the *founder*, it then begins a
+//! new Raft history (a *formation*).
 //!
 //! # Other founders
 //!

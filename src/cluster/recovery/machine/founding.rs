@@ -1,4 +1,10 @@
-//! The steps by which this node begins a formation. The grounds decide which of them it needs.
+//! The steps by which this node, the *founder*, starts a new Raft history as its only voter when
+//! the old one cannot continue.
+//!
+//! It may have to scan its machine for the files of dead processes, load a copy of the state, get
+//! the other nodes' promises to follow it, and acquire the lease in the object store. Then it
+//! installs a new engine. The evidence for the restart (its *grounds*) decides which steps it
+//! needs:
 //!
 //! | grounds | scan | load | promises | store's head | install |
 //! |---|---|---|---|---|---|

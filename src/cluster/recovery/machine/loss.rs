@@ -1,6 +1,7 @@
-//! Tracks a lost majority: its start, the survivors' answers, and the reason for halting.
+//! Tracks the loss of a majority: when it began, what the survivors have answered, and why the
+//! cluster is still halted.
 //!
-//! Provides the reason that operators see. `fast_decision` decides. Invariant: a halt is logged
+//! `fast_decision` decides on this data, and operators see the reason. Invariant: a halt is logged
 //! once, and only if it lasts.
 
 use std::time::Duration;

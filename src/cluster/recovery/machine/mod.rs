@@ -1,12 +1,15 @@
-//! Decides every change of formation. Pure: it has no `async`, no lock and no clock.
+//! The state machine that decides when this node restarts a cluster that Raft cannot continue, and
+//! when it moves to another cluster. It has no `async`, no lock and no clock, so tests can replay
+//! it.
 //!
 //! [`Machine::handle`] gets an event with the time and the node's [`Facts`], and returns actions.
 //! The driver performs them, and passes their results back as events. Two procedures run side by
-//! side, and each may end in a founding or a move:
+//! side. Each may end in a *founding*, in which this node starts a new Raft history (a
+//! *formation*), or in a move to the formation of another node:
 //!
 //! ```text
-//!   slow path: probe the living ─► decision ────┬─► founding: load ─► promise ─► take ─► install
-//!   fast path: read the locks ─► fast_decision ─┴─► move: follow a successor, or yield to a rival
+//! slow path: probe live nodes ─► decision ────┬─► founding: load ─► promises ─► lease ─► install
+//! fast path: read the locks ─► fast_decision ─┴─► move: follow a successor, or join a rival
 //! ```
 //!
 //! [`Machine::observe`] gets the events that cause no action. Nothing else changes the machine.

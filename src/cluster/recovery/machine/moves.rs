@@ -1,8 +1,10 @@
-//! Moves this node to the successor of its formation, or to another cluster of its fleet.
+//! Decides when this node gives up its Raft log and joins another cluster: the successor of its own
+//! after a recovery, or the winner when two clusters meet after a split.
 //!
-//! A node has forgotten its votes in a formation that it has left, so it returns only with a
-//! snapshot in which it is not a member. Invariant: an established node with a data folder sets it
-//! aside only for a successor that has all of its acknowledged writes.
+//! Each unbroken Raft history is a *formation*. A node has forgotten its votes in a formation that
+//! it has left, so it returns only with a snapshot in which it is not a member. Invariant: an
+//! established node with a data folder sets that folder aside only for a successor that has all of
+//! its acknowledged writes.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

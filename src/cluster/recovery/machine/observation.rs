@@ -1,8 +1,9 @@
-//! The events that only add to what the machine knows, and cause no action.
+//! The events that only inform the recovery's state machine, and cause no action, such as which
+//! nodes gossip shows alive.
 //!
-//! Their senders rely on the order: a node must name its destination before it drops its log, for
-//! example. So the driver applies an observation at once, whereas an [`Event`](super::Event) waits
-//! in its queue.
+//! Their senders rely on the order: for example, a node must name the cluster that it moves to
+//! before it drops its log. So the driver applies an observation at once, whereas an
+//! [`Event`](super::Event) waits in its queue.
 
 use std::collections::BTreeSet;
 

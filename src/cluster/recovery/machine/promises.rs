@@ -1,8 +1,9 @@
-//! This node's promises to let another node begin a formation.
+//! Keeps two nodes from restarting the same cluster. A node that wants to do so (a *founder*) needs
+//! the promises of the others, and this file gives and records this node's.
 //!
-//! A promise appears in this node's later reports. Without that, a second founder could overlook
-//! the first and continue the same history again. Invariant: a node whose leader has a quorum does
-//! not stop voting.
+//! A promise appears in this node's later replies to probes. Without that, a second founder could
+//! overlook the first and continue the same history again. Invariant: a node whose leader has a
+//! quorum does not stop voting.
 
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_raft::replica::record::Record;

@@ -1,9 +1,10 @@
-//! Derives proofs that a node has died from the replies to a round of probes.
-//!
-//! Invariant: proofs cover only in-memory nodes, which cannot restart, so they never expire.
+//! Works out from the replies to probes which silent nodes are certainly dead, so that a recovery
+//! need not wait for them.
 //!
 //! A live process proves another's death in one of three ways: it finds the other's lock released,
 //! it runs on the same machine after a reboot, or it holds the other's port there.
+//!
+//! Invariant: proofs cover only in-memory nodes, which cannot restart, so they never expire.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! A node's reply to a probe: its cluster, the copies on its machine, and the deaths that it can
-//! prove.
+//! Defines a node's reply to a recovery's probe: the cluster that it is in, the copies of the state
+//! on its machine, and the nodes that it can prove dead.
 
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_data::command::entry::Ticket;

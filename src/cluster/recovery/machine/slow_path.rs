@@ -1,10 +1,13 @@
-//! The slow path: probes the live nodes in rounds, and acts on the verdict of `decision`.
+//! The general way to recover: probes the live nodes in rounds, and acts on the verdict of
+//! `decision`.
 //!
-//! Invariant: no probes are sent while the fleet is a single cluster with a leader, or on its very
-//! first start.
+//! It handles what the lock files of one machine cannot (see `fast_path`): a stop of all nodes, a
+//! majority that is lost on other machines, and two clusters that meet. Each round asks the nodes
+//! which cluster they are in, and which copies of the state their machines have. A *lineage* is
+//! everything that descends from one empty start or one restored backup.
 //!
-//! Each round asks the nodes which cluster they are in, and which copies of the state their
-//! machines have. A lineage is everything that descends from one empty start or one restored backup.
+//! Invariant: no probes are sent while all nodes form a single cluster with a leader, or on their
+//! very first start.
 
 use std::time::Duration;
 

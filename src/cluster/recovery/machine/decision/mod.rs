@@ -1,8 +1,9 @@
-//! Decides whether a node serves, waits, joins a cluster, or continues from a copy. Pure.
+//! Decides what a node does after a restart, the loss of a majority or a split: keep serving, wait,
+//! join a running cluster, or restart the cluster from a copy of the state. It does no I/O.
 //!
-//! `slow_path` gathers the view and acts on the verdict. docs/internals/fleets.md explains the
-//! rule. Invariant: a history continues on its branch only from its newest copy, and only when
-//! every machine that may have a newer one has answered.
+//! `slow_path` probes the other nodes for the input, and acts on the verdict.
+//! docs/internals/fleets.md explains the rule. Invariant: a history continues on its branch only
+//! from its newest copy, and only when every machine that may have a newer one has answered.
 //!
 //! A *record* names a log position, and is a *copy* if the state at that position is available. Its
 //! *holders* are the voters and learners at that position: if the log went on, one of them took

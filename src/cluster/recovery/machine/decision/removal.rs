@@ -1,8 +1,10 @@
-//! Ends the wait for holders whose containers the platform has removed from DNS. Pure.
+//! Decides whether a recovery may stop waiting for silent replicas because the platform has removed
+//! their containers from DNS. It does no I/O.
 //!
-//! docs/internals/hosts.md has the assumptions. The survivors always begin a branch, so that a wrong
-//! answer of DNS ends in a merge. Invariant: no holder that answers, or is alive in gossip, counts
-//! as removed.
+//! A recovery normally waits for every node that may have later log entries (a *holder*), but a
+//! removed container never answers. docs/internals/hosts.md has the assumptions. The survivors
+//! always mark their history as a new branch, so that a wrong answer of DNS ends in a merge.
+//! Invariant: no holder that answers, or is alive in gossip, counts as removed.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,8 +1,10 @@
-//! Adds the store's copy and lease to [`decide`]. Pure.
+//! Extends the recovery's decision, [`decide`], to clusters that keep a copy of their state and a
+//! lease in an object store. It does no I/O.
 //!
 //! Joins, elections and recoveries that provably lose nothing keep their usual verdict. Every other
-//! new formation must take the store's head first. Invariant: the store's copy is used only if no
-//! reachable copy is as new, and no empty cluster begins beside a head or an unreadable store.
+//! restart of the cluster must acquire the lease first, and this file says which node does so, and
+//! when. Invariant: the store's copy is used only if no reachable copy is as new, and no empty
+//! cluster begins while the store has a state or cannot be read.
 
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The reasons for which a node waits, and their texts for the operator.
+//! The reasons for which a node without a leader waits instead of restarting the cluster, and their
+//! texts for the operator.
 //!
 //! A message suggests `quorate recover` only if no reachable node can get a majority.
 

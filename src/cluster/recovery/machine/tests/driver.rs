@@ -1,5 +1,5 @@
-//! Performs the actions of the machines in a [`World`]. Each step takes a random time, and each
-//! request or reply may be lost.
+//! Stands in for the recovery's driver in a simulated [`World`], and performs the actions of each
+//! node's state machine. Each step takes a random time, and each request or reply may be lost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

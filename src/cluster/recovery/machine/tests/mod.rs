@@ -1,8 +1,9 @@
-//! Runs several machines together under seeded schedules, without an engine, a network or a runtime.
+//! Randomized tests of recovery: the state machines of several nodes run together under seeded
+//! faults, without a Raft engine, a network or a runtime.
 //!
-//! `world` has the processes and an idealized Raft, `driver` performs the machines' actions late or
-//! loses their messages, and this file chooses the faults. The store and data folders are left to
-//! the simulator.
+//! `world` has the processes and an idealized Raft, `driver` performs the state machines' actions
+//! late or loses their messages, and this file chooses the faults. The object store and data
+//! folders are left to the simulator.
 
 mod driver;
 mod world;

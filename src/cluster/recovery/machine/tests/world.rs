@@ -1,6 +1,9 @@
-//! Processes on a few hosts, with cuts, lagging gossip and an idealized Raft.
+//! The simulated cluster for the randomized tests of recovery: processes on a few hosts, with
+//! partitions, lagging gossip and an idealized Raft.
 //!
-//! A leader copies its state to all that it reaches in one step, so logs never conflict. Invariants:
+//! A leader copies its state to all that it reaches in one step, so logs never conflict. A
+//! *formation* is one unbroken Raft history, and each recovery begins the next one of its *branch*.
+//! Invariants:
 //!
 //! - A formation acknowledges nothing once a later one of its branch has begun.
 //! - No formation begins while a living process is in another of the same branch and epoch.

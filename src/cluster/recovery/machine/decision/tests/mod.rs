@@ -1,4 +1,5 @@
-//! Tests of the decision, one view at a time.
+//! Tests of the recovery's decision to wait, join a cluster, or restart from a copy of the state.
+//! Each checks the verdict for one set of replies from the other nodes.
 //!
 //! Node `n` ran on machine `n` and has ended, unless it answers. Node `10 + n` runs there now.
 

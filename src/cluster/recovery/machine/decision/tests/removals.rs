@@ -1,4 +1,4 @@
-//! Tests of the decision when DNS has dropped the addresses of holders.
+//! Tests of when a recovery goes on without replicas whose addresses DNS no longer lists.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests of the decision of a fleet with a store.
+//! Tests of when a recovering node may take the lease in the object store, and when it must wait.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tests of the survivors' decision, one view at a time.
+//! Tests of what a survivor decides when lock files show that other voters on its machine have
+//! died.
 //!
 //! All views are from node 1.
 
