@@ -1,8 +1,8 @@
 //! Takes a backup of a running cluster, and reads one back to start a new cluster.
 //!
-//! A new cluster gets the keys, but nothing that is bound to a process. The file has the layout of
-//! a snapshot file; see `disk/log`. Invariant: a backup has every write that was acknowledged before
-//! the backup was requested.
+//! A new cluster gets the keys, but not the data that ends with a process's session. The file has
+//! the layout of a snapshot file; see `disk/log`. Invariant: a backup has every write that was
+//! acknowledged before the backup was requested.
 
 use std::io::{BufRead, Read};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Eviction and the tracking of cached keys, as the node sees them.
+//! The methods through which the node uses the cluster as a cache: evicting keys at the memory
+//! limit, and tracking the keys that Redis clients have cached.
 //!
 //! `requests/eviction.rs` and `session/tracking.rs` do the work, and `node/cache.rs` has the tasks.
 //! Invariant: only the functions that are `async` wait for other nodes.

@@ -1,6 +1,7 @@
-//! The calls that go to the cluster: writes, waits, and the confirmation of linearizable reads.
+//! The methods through which the node submits writes and blocking commands to the cluster, and
+//! confirms linearizable reads.
 //!
-//! Enforces the deadline of a call. Writes go through `requests/writer.rs`, and reads through
+//! They enforce the deadline of a call. Writes go through `requests/writer.rs`, and reads through
 //! `requests/reads.rs`. Invariant: an error says whether the call may have had an effect.
 
 use futures_util::FutureExt;

@@ -1,4 +1,5 @@
-//! Read access to the claims and the own bound fields in this node's state.
+//! Reads from this node's state who owns each *claim* (a named, cluster-wide lock), and which hash
+//! fields belong to this node's session.
 //!
 //! `keyspace/claims.rs` stores them, and `node/claims.rs` has the public calls. Invariant: one read
 //! sees claims and sessions of the same instant.

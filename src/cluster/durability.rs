@@ -1,4 +1,5 @@
-//! Waits until committed writes would survive the loss of a machine.
+//! Lets a caller wait until its committed writes would survive the loss of a machine: they are on
+//! two machines, or in the object store.
 //!
 //! A node has one request under way, whose answer serves all callers who came before it began.
 //! `store/upload_on_demand.rs` answers it. Invariant: no wait succeeds across a recovery that may

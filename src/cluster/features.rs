@@ -1,6 +1,7 @@
-//! The feature level and the shared settings, as the node sees them.
+//! Keeps this node in step with the cluster-wide settings, and with the *feature level*: the
+//! version of the formats and commands that all members have agreed to use.
 //!
-//! Passes each change on to the transport, the disk and the program's log. `requests/features`
+//! It passes each change on to the transport, the disk and the program's log. `requests/features`
 //! makes the changes. Invariant: a node reports when its own configuration is not in effect.
 
 use std::sync::Arc;

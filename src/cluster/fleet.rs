@@ -1,6 +1,8 @@
-//! The node's calls about the fleet: peers' traits and distances, bootstrap, and splits.
+//! The methods that the node calls while it looks for the other nodes of its deployment (its
+//! *fleet*).
 //!
-//! Delegates the work to `recovery`. Invariant: only bootstrap and probes wait.
+//! They record what peers advertise, bootstrap or restore a cluster, and report and merge splits
+//! into two clusters. `recovery` does the work. Only the functions that are `async` wait.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

@@ -1,6 +1,8 @@
-//! Hides this node's bound state while the embedding program hangs.
+//! Hides a process's entries, such as its room listings, from the cluster while its program hangs,
+//! and restores them afterwards.
 //!
-//! Ending the session removes that state on all nodes, whichever release they run.
+//! These entries are *bound state*: data that the cluster deletes when its owner's session ends. So
+//! ending the session removes them on all nodes, whichever release they run.
 //! `session/lost_bindings.rs` keeps a copy meanwhile. A session with nothing bound stays open.
 
 use super::Consensus;

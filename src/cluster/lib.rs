@@ -1,4 +1,7 @@
-//! Keeps a Raft cluster alive as its nodes come and go: voters, the store, recovery and light nodes.
+//! Keeps a Raft cluster alive as its nodes come and go.
+//!
+//! This code chooses the voters, keeps a copy of the state in an object store, recovers from the
+//! loss of a majority, and serves *light nodes*, which have no copy of the state.
 //!
 //! [`Consensus`] is the node's handle on this folder and on `raft`. Each submodule of the two has a
 //! `shared.rs` with the state of its tasks. That struct has a named field for each lower layer, as in

@@ -1,6 +1,6 @@
-//! Answers reads from this node's state.
+//! Answers read-only commands from this node's copy of the state.
 //!
-//! Yields to other tasks while it builds a large reply. `keyspace` computes the reply, and
+//! It lets other tasks run while it builds a large reply. `keyspace` computes the reply, and
 //! `requests/reads.rs` makes the read linearizable. Invariant: all replies of one call show the
 //! same instant.
 

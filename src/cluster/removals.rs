@@ -1,4 +1,8 @@
-//! Gives the node access to the removals that have failed; see `session/failed_removals.rs`.
+//! The methods through which the node records and looks up deletions that have failed, as during an
+//! outage.
+//!
+//! The node needs them to remove values that belong to its session later, instead of restoring
+//! them; see `session/failed_removals.rs`.
 
 use quorate_base::ids::SessionId;
 use quorate_data::command::Request;

@@ -1,6 +1,8 @@
-//! The node's calls about its role: whether it has a copy, and how it asks its gateway.
+//! The methods through which the node asks whether it has a copy of the state, requests one, or
+//! sends a query to a replica instead.
 //!
-//! `light` does the work. Invariant: whoever reads the local keyspace holds a [`CopyGuard`].
+//! A node without a copy is *light*, and the replica that serves it is its *gateway*. `light` does
+//! the work. Invariant: whoever reads the local keyspace holds a [`CopyGuard`].
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,8 @@
-//! Answers other members' requests: votes, heartbeats, entries, snapshots, read indexes, sessions,
-//! joins and forwarded writes.
+//! Receives the consensus requests of other nodes, and dispatches them: votes, heartbeats, entries,
+//! snapshots, read indexes, sessions, joins and forwarded writes.
 //!
-//! Raft messages are accepted only from the same formation. Bad input from a peer ends only that
-//! peer's stream.
+//! Raft messages are accepted only from the same *formation*, which is one unbroken Raft history.
+//! Bad input from a peer ends only that peer's stream.
 
 use std::sync::Arc;
 

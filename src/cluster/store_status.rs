@@ -1,4 +1,8 @@
-//! The calls about the fleet's store for the node and the operator's commands; see `store`.
+//! The methods through which the node and the operator's commands use the object store that keeps a
+//! copy of the state.
+//!
+//! They configure the store, report its status and problems, take part in a hand-over of its lease,
+//! examine it, and read its copy as a backup. `store` does the work.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! This node's copy of the users, and waiting until a change has reached all nodes.
+//! Gives the node its copy of the Redis ACL users, and waits until a change of them has reached all
+//! nodes.
 //!
 //! `keyspace/users.rs` stores the users, and `node/users.rs` decides whether the copy is current.
 //! Invariant: the copy changes before any reply or read that follows the change in the log.

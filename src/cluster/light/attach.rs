@@ -1,10 +1,10 @@
-//! A light node's side of its feed: chooses a gateway, reads from it, and moves to another.
+//! Keeps a *light node*, which has no copy of the state, connected to a replica that serves it (its
+//! *gateway*).
 //!
-//! The node keeps reading while it searches. Invariant: it stops reading the old feed before it
-//! tells the next gateway how far it has come.
-//!
-//! The gateway is the replica that serves this node, and the feed is the ordered stream on which it
-//! sends the results of this node's calls.
+//! The node chooses a gateway, reads the results of its calls from an ordered stream (the *feed*),
+//! and moves to another gateway if that one fails or is far away. It keeps reading while it
+//! searches. Invariant: it stops reading the old feed before it tells the next gateway how far it
+//! has come.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,9 @@
-//! A replica's side of the feeds: accepts light nodes, answers their questions, and sends news.
+//! Lets a replica serve *light nodes*, which have no copy of the state. It accepts them, runs their
+//! queries, and tells them of changes in the cluster.
 //!
-//! `replica/feeds.rs` queues the outcomes of entries. Invariant: an answer is queued behind the
-//! outcomes of all entries that it may reflect.
-//!
-//! A feed is the ordered stream from this replica, the gateway, to one node without a copy of the
-//! state.
+//! The replica is then their *gateway*, and has an ordered stream, a *feed*, to each.
+//! `replica/feeds.rs` queues the outcomes of log entries on it. Invariant: an answer is queued
+//! behind the outcomes of all entries that it may reflect.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

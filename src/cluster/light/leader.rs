@@ -1,4 +1,8 @@
-//! The leader's answers to light nodes, to their gateways, and to nodes that change their role.
+//! The leader's answers to the calls about sessions and roles, which replicas send directly, and
+//! *light nodes* (those without a copy of the state) through a replica.
+//!
+//! The leader opens, renews and ends sessions, records that a node gains or gives up a copy, and
+//! confirms that a demoted node may drop its log.
 
 use std::time::Duration;
 

@@ -1,7 +1,10 @@
-//! The lookup: a node outside gossip asks another whether to join it, attach to a gateway, or wait.
+//! Tells a starting node which role to take, so that a large cluster does not make every node a
+//! replica.
 //!
-//! Has both sides of the call; `node/fleet/lookup.rs` chooses whom to ask. Invariant: a node that
-//! may be needed to find the newest state is never kept out of gossip.
+//! The node asks any other whether to join gossip and get a copy of the state, to work without a
+//! copy through a replica (its *gateway*), or to wait. This file has both sides of the call;
+//! `node/fleet/lookup.rs` chooses whom to ask. Invariant: a node that may be needed to find the
+//! newest state is never kept out of gossip.
 
 use std::time::Duration;
 

@@ -1,12 +1,15 @@
-//! Makes this node's copy match its recorded role, and asks for the role that it needs.
+//! Turns this node from a replica into a *light node*, which has no copy of the state, and back,
+//! while it keeps serving.
 //!
-//! `replica/role.rs` defines the roles and their transitions.
+//! The replicated state records each node's role. This task makes the node match its recorded role,
+//! and asks the leader for another when it needs one. `replica/role.rs` defines the roles and their
+//! transitions.
+//!
+//! A node that is *following* gossips and receives the log. While it is light, it serves from its
+//! *mirror*: the state of its own session, as a replica (its *gateway*) reports it. The role
+//! `Pinned` keeps the leader from demoting a replica.
 //!
 //! Invariant: a node drops its log only after the leader has confirmed that nothing relies on it.
-//!
-//! The recorded role is the one in the replicated state. A node that is *following* gossips and
-//! receives the log. While it is light, it serves from its *mirror*: the state of its own session,
-//! as its gateway reports it. The role `Pinned` keeps the leader from demoting a replica.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Passes the writes and renewals of a gateway's light nodes to the leader.
+//! Forwards the writes and session renewals of *light nodes*, which have no copy of the state, from
+//! the replica that serves them (their *gateway*) to the leader.
 //!
 //! All writes share one stream. Invariant: a gateway never sends a batch again, and reports a batch
 //! as refused only if it has passed on nothing from that stream.

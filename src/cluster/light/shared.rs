@@ -1,4 +1,5 @@
-//! State shared by the tasks that run on a light node and those that serve light nodes.
+//! The state shared by the tasks that run on a *light node*, which has no copy of the replicated
+//! state, and by those on a replica that serve such nodes.
 //!
 //! This is the top layer of consensus, so it may use all the other layers.
 

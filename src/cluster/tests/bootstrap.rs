@@ -1,4 +1,5 @@
-//! Tests of bootstrap promises that are lost, or are requested or withdrawn late.
+//! Tests of a bootstrap in which the nodes' promises to join the new cluster are lost, or are
+//! requested or withdrawn late.
 //!
 //! Every wait has a deadline.
 

@@ -1,4 +1,4 @@
-//! The log stays bounded, and nodes that lag catch up.
+//! Tests that snapshots keep the Raft log bounded, and that nodes which lag still catch up.
 //!
 //! Every wait has a deadline.
 

@@ -1,4 +1,5 @@
-//! Cluster-wide tests of the feature level, shared settings and undecodable messages.
+//! Tests of how a cluster agrees on its feature level (the version of its formats and commands) and
+//! its shared settings, and of messages that a node cannot decode.
 
 use quorate_base::codec;
 use quorate_data::command::settings::{Setting, Settings};

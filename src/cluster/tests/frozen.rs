@@ -1,4 +1,5 @@
-//! A leader whose machine and clocks are paused for a long time, while datagrams to it are lost.
+//! Tests of reads on a leader whose machine and clocks were paused for a long time, while datagrams
+//! to it were lost.
 //!
 //! Each node has its own runtime, so that its clock can be paused separately.
 

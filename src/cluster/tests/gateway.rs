@@ -1,4 +1,5 @@
-//! A gateway's replies to the writes of a light node.
+//! Tests that a replica which forwards the writes of a node without a copy of the state never
+//! reports a forwarded batch as refused.
 
 use quorate_net::transport::{Class, MemoryNetwork, Purpose};
 use quorate_raft::replica::feed_wire::LIGHT_GROUP;

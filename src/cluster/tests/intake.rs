@@ -1,4 +1,5 @@
-//! Tests of how an observer receives entries and snapshots, with a real engine.
+//! Tests of how an observer, which follows the log without a vote, passes relayed entries and
+//! snapshots to a real Raft engine.
 //!
 //! Entries that other nodes may rely on must stay in the log.
 

@@ -1,4 +1,5 @@
-//! Lease reads need no round trip and are never stale after another leader is elected.
+//! Tests that reads under the leader's lease need no round trip, and are never stale after another
+//! leader is elected.
 
 use quorate_raft::replica::wire::{Call, VoteRequest};
 

@@ -1,4 +1,4 @@
-//! Tests of when the effects of a long entry become visible in a cluster.
+//! Tests of when the effects of a log entry that takes long to apply become visible in a cluster.
 //!
 //! Once any node has shown an entry, every later read must see it.
 

@@ -1,4 +1,5 @@
-//! A killed node restarts on another host while a former neighbour still sees its old lock.
+//! Tests that a node which restarts on another host is not taken for dead because of the lock file
+//! that it has left on the old one.
 
 use quorate_data::command::Level;
 use quorate_data::keyspace::Keyspace;

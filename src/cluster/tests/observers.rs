@@ -1,4 +1,5 @@
-//! Observers that follow a group, lose their sources, and become voters.
+//! Tests of observers, which follow the log without a vote: they join, lose the node that relays
+//! the log to them, and become voters.
 //!
 //! Every scenario ends with equal states on all nodes.
 

@@ -1,4 +1,5 @@
-//! The records of Socket.IO and Colyseus at the limit, under eviction, and in a flush.
+//! Tests that the internal records of Socket.IO and Colyseus are protected at the memory limit,
+//! under eviction, and in a flush.
 
 use quorate_data::command::entry::Binding;
 

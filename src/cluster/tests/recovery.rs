@@ -1,4 +1,4 @@
-//! Recovery after a majority of in-memory voters dies on one host.
+//! Tests that a cluster recovers after a majority of its in-memory voters has died on one host.
 //!
 //! The decision itself is tested in `fast_decision`.
 

@@ -1,4 +1,4 @@
-//! Lua scripts in a cluster: each runs once, after all earlier proposals.
+//! Tests that each Lua script in a cluster runs once, after all earlier proposals.
 
 use futures_util::future::join_all;
 

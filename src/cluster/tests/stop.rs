@@ -1,4 +1,5 @@
-//! A node that has stopped answers no read, keeps no caller waiting, and saves no damaged state.
+//! Tests that a node which has stopped answers no read, keeps no caller waiting, and saves no
+//! damaged state.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -1,4 +1,5 @@
-//! Runs openraft's storage suite in memory and on a simulated disk, and tests reopening a store.
+//! Runs openraft's storage suite on the Raft log, in memory and on a simulated disk, and tests
+//! reopening a node's data folder.
 
 use std::sync::Arc;
 

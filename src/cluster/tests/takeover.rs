@@ -1,4 +1,5 @@
-//! Two processes on one host cannot reach each other: one continues, and the other follows it.
+//! Tests of a cluster whose two voters share a host but cannot reach each other: one continues
+//! alone, and the other then follows it.
 //!
 //! Both processes keep running here; the simulator also covers a stopped process.
 

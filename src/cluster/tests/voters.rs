@@ -1,4 +1,4 @@
-//! The voter set adapts as nodes join, die and leave.
+//! Tests that the voter set adapts as nodes join, die and leave.
 //!
 //! In scenarios without a death, no write may fail.
 

@@ -1,4 +1,5 @@
-//! The leader's choice of the nodes that have a copy of the state.
+//! The leader's choice of the nodes that keep a copy of the state. In a small cluster all do; in a
+//! large one, only the voters and a few spares, spread over machines and zones.
 //!
 //! [`plan`] is a pure function, and `light/roles.rs` makes each node follow its role. Invariant: a
 //! replica is demoted only if that makes no promotion due, so repeated planning comes to rest.

@@ -1,4 +1,5 @@
-//! Graceful leave: a node hands over leadership and its vote while serving, then ends its session.
+//! Lets a node leave without interrupting the cluster: it hands over its leadership and its vote
+//! while it keeps serving, and then ends its session.
 //!
 //! Invariant: a node stays for as long as `reasons_to_stay.rs` gives a reason. Every other step of
 //! a leave takes bounded time, even if no other node replies.

@@ -1,4 +1,5 @@
-//! Tells which nodes share a real machine, and whether one machine or zone has too many votes.
+//! Finds out which nodes share a real machine, so that the votes can be spread, and reports a
+//! machine or zone that has too many of them.
 //!
 //! Containers have host names of their own, but share their machine's kernel and so its boot id.
 //! Invariant: only the spread of votes and copies depends on this. Proofs of death and the memory

@@ -1,4 +1,5 @@
-//! The leader task that executes the planner's membership changes.
+//! The leader's task that changes the Raft membership. It asks `plan` for the next step, such as
+//! adding a learner or replacing a voter, and executes it.
 //!
 //! Invariant: changes are made one at a time, by compare-and-set on the planned membership.
 

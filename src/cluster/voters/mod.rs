@@ -1,5 +1,6 @@
-//! Voter selection: the planner, the leader task that executes its steps, and graceful leaves.
+//! Chooses the Raft voters automatically as nodes join, die and leave.
 //!
+//! It has the planner, the leader's task that executes the planner's steps, and graceful leaves.
 //! All Raft membership changes of a healthy cluster happen here; `recovery` handles a lost
 //! majority. Changes are made one at a time, each to the membership it was planned for.
 

@@ -1,4 +1,5 @@
-//! Builds the planner's view from Raft metrics, sessions and the leader's timers.
+//! Gathers what the leader knows about each node, from Raft metrics, sessions and its own timers,
+//! as the input for choosing the voters.
 //!
 //! Invariant: a node that has never replied to this leader counts as silent.
 

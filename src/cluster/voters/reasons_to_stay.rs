@@ -1,8 +1,10 @@
-//! Decides whether a node that wants to leave must stay, because its vote or its copy is needed.
+//! Decides whether a node that wants to leave must stay, because the cluster still needs its vote
+//! or its copy of the state.
 //!
 //! `leave.rs` waits accordingly. Invariant: time alone ends the wait only if no node can take over,
 //! if the other voters are a majority without this one, or if the cluster has had no leader since
-//! the leave began. In the last case the last copy in reach of a light node stays too.
+//! the leave began. In the last case, a replica still stays if it has the last copy that a node
+//! without one can reach.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

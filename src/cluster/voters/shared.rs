@@ -1,4 +1,4 @@
-//! State shared by the voter tasks.
+//! The state shared by the tasks that choose the Raft voters and that let a node leave gracefully.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,5 @@
-//! State for voter selection: leaving and dead nodes, the leader's timers, and recent decisions.
+//! Remembers what the choice of voters depends on over time: leaving and dead nodes, the leader's
+//! timers, and recent decisions.
 //!
 //! Timers restart with each leader. Every collection is bounded in age or size.
 

@@ -1,4 +1,5 @@
-//! Decides which draining nodes give up their votes.
+//! Decides which draining nodes give up their votes. A node *drains* when it expects to be shut
+//! down, but still serves.
 //!
 //! A draining process may run for hours, and is then often killed without notice. The cluster
 //! should survive that kill, and until then as many other failures as it did before. So the nodes

@@ -1,4 +1,5 @@
-//! The planner: a pure function from the leader's view to the next voter change and its reason.
+//! Plans the leader's next change of the Raft membership, so that the votes stay on live,
+//! well-spread nodes. It is a pure function from what the leader sees to one step and its reason.
 //!
 //! Invariants: no step passes through a voter set that lacks a responsive quorum in the view, and
 //! repeated planning reaches a fixed point.

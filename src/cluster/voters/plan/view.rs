@@ -1,4 +1,5 @@
-//! The leader's view of the nodes, including which of them count as alive.
+//! The input for choosing the voters: what the leader knows about each node, including whether it
+//! counts as alive.
 //!
 //! Invariant: the leader itself always counts as responsive.
 

@@ -1,4 +1,4 @@
-//! Planner tests for a fleet that spans several regions.
+//! Tests that the votes and the leadership move to the main region of a cluster that spans several.
 
 use super::{healthy, id, ids, leave, set_locations};
 use crate::voters::plan::*;

@@ -1,4 +1,5 @@
-//! Example tests of the planner.
+//! Tests of the choice of voters, by example: how the set grows, and how dead or leaving voters are
+//! replaced.
 
 mod distance;
 mod model;

@@ -1,4 +1,5 @@
-//! Runs the planner against a model of a cluster, under random events.
+//! Runs the choice of voters against a model of a cluster under random events, and checks that it
+//! always keeps a quorum and terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

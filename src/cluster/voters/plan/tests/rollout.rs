@@ -1,4 +1,5 @@
-//! Planner tests for rolling updates, with draining nodes and unproven new ones.
+//! Tests of the choice of voters during rolling updates, with old nodes that drain and new ones
+//! that may still crash.
 
 use super::{healthy, id, ids, leave};
 use crate::voters::plan::*;

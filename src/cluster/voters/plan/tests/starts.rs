@@ -1,4 +1,5 @@
-//! Nodes whose games are still starting, and a leader that the store's head shows as alone.
+//! Tests of when votes are withheld: from nodes whose games are still starting, and by a leader
+//! that has recorded in the object store that it is alone.
 
 use super::*;
 
