@@ -1,4 +1,5 @@
-//! What a room's task is doing, so that others can tell a room that is stuck from one that saves.
+//! Records what a game room's task is doing, so that other tasks can tell a room that is stuck in
+//! the game's code from one that only waits for its save.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! Who gets a seat in a room.
+//! Decides whether a player may join a game room: checks its capacity and its lock, runs the game's
+//! authentication, and replaces the player's older connection.
 //!
-//! Invariant: a player has at most one seat. A new one waits until the room has handled the inputs
-//! of the old one, and the game has been told of its end.
+//! A *seat* is a player's connection to the room. Invariant: a player has at most one seat. A new
+//! one waits until the room has handled the inputs of the old one, and the game has been told of
+//! its end.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Spreads rooms again after a restart or a scale-up.
+//! Evens out the number of game rooms on each process after a restart or a scale-up.
 //!
 //! A host with clearly more than its share gives rooms away, a few at a time. Invariant: they go
-//! only to hosts of the same release, so a release that is on trial gets no running match.
+//! only to hosts of the same release of the game, so a release that is only being tried out gets no
+//! running match.
 
 use std::sync::Arc;
 use std::time::Duration;

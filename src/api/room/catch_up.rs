@@ -1,7 +1,9 @@
-//! The first steps of a restored room: it waits for its seats, and then handles the inputs that they
-//! send again, and the timers between them, under a [crash marker](super::crash_marker).
+//! Brings a game room that was restored after a crash from its last save back to the present.
 //!
-//! Invariant: no player sees their outputs before the marker is cleared.
+//! The room waits for its players' connections, and then handles the inputs that they send again,
+//! and the timers between them. One of those events may have caused the crash, so they run under a
+//! [crash marker](super::crash_marker). Invariant: no player sees their outputs before the marker
+//! is cleared.
 
 use std::time::Duration;
 

@@ -1,8 +1,11 @@
-//! A seat's end of its channel to one owner of the room. `room_seat.rs` is the other end.
+//! The player's end of the protocol between a *seat* (a player's connection) and the process that
+//! runs the room. It delivers each input once, even if the room moves or crashes. `room_seat.rs` is
+//! the other end.
 //!
-//! This code runs in whichever task brings a message, so the seat's own task sleeps during play.
-//! Invariant: an input is kept until it is in the room's save. Each owner says how many inputs it
-//! has, and gets the rest, so an input takes effect once even if the room goes back to that save.
+//! A *channel* connects the seat to one owner of the room. This code runs in whichever task brings
+//! a message, so the seat's own task sleeps during play. Invariant: an input is kept until it is in
+//! the room's save. Each owner says how many inputs it has, and gets the rest, so an input takes
+//! effect once even if the room goes back to that save.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

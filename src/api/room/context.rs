@@ -1,4 +1,5 @@
-//! What a room can do during an event.
+//! The API that a game's room uses while it handles an event: sending to players, timers,
+//! background work, saving and finishing.
 
 use std::any::{Any, type_name};
 use std::marker::PhantomData;

@@ -1,8 +1,10 @@
-//! Finds the room that ends its process, as with a stack overflow or `panic = "abort"`.
+//! Finds the game room that keeps crashing its whole process, as with a stack overflow or
+//! `panic = "abort"`, and stops that room or the players who cause it.
 //!
-//! A restored room handles the same events again, so a fatal one would end host after host. Each
-//! restored room therefore marks its save before it catches up, and clears the mark afterwards. A
-//! mark that the next host finds shows that the process died in between.
+//! A room that is restored after a crash handles the same events again, so a fatal one would end
+//! host after host. Each restored room therefore puts a marker into its save before it catches up,
+//! and clears it afterwards. A marker that the next host finds shows that the process died in
+//! between.
 //!
 //! Invariant: a room is blamed only if no other room of its process was catching up. A host lets as
 //! many rooms catch up alone as it can without delaying the others. The rest catch up together, and

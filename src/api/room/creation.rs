@@ -1,4 +1,4 @@
-//! Creates rooms, and deletes the saves of rooms that do not run.
+//! Creates a game room on a suitable process, and deletes the saves of rooms that do not run.
 //!
 //! Invariant: a creation fails if every host that has tried the room has panicked in `Created`.
 

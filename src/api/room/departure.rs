@@ -1,4 +1,4 @@
-//! Hands over the rooms of a process that leaves.
+//! Moves all game rooms of a process to other processes before it shuts down, as in a deploy.
 //!
 //! A successor is found while the room still plays, so a slow or unfit host does not pause it.
 //! Invariant: a room that every other host refuses stays, and its process waits for it.

@@ -1,7 +1,8 @@
-//! The ways in which a host gives a room up.
+//! The ways in which a game room stops running on this process: it is handed to another process,
+//! goes back to its last save after a failure, or has finished and is deleted.
 //!
-//! Invariant: no event is handled between the save that a successor has accepted and the release of
-//! the claim.
+//! A host owns a room through a *claim*, a cluster-wide lock that also holds the save. Invariant:
+//! no event is handled between the save that a successor has accepted and the release of the claim.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -1,7 +1,8 @@
-//! The failures that a room's save records, and what follows from them.
+//! Keeps a game room that panics again and again from being retried for ever.
 //!
-//! A failure takes a room back to its last save, and offers it to the hosts again. Invariant: a
-//! release tries a failing room only a few times, and the save stays for another release.
+//! A failure takes the room back to its last save, and offers it to the hosts again. The save
+//! records the recent failures. Invariant: one release of the game tries a failing room only a few
+//! times, and the save stays for another release.
 
 use std::time::Duration;
 

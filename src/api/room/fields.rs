@@ -1,4 +1,5 @@
-//! Fits a saved state to this release, and keeps the fields that it does not know.
+//! Lets one release of a game load a room that another has saved, without losing the fields that it
+//! does not know, as after a rollback.
 //!
 //! serde skips an unknown field, so the next save would drop it. Such fields are set aside in the
 //! save instead, and put back for a release that reads them. Invariant: a field is never put back

@@ -1,4 +1,5 @@
-//! The trait that a game implements.
+//! The [`Room`] trait, which a game implements with its state and its rules, and the events that a
+//! room receives.
 
 use std::future::ready;
 use std::time::Duration;

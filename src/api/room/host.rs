@@ -1,7 +1,9 @@
-//! The rooms of one kind on this process: it accepts rooms, and leads seats to them.
+//! Makes this process a host for one kind of game room. It advertises its load, accepts and starts
+//! the rooms that are offered to it, and routes players' connections to them.
 //!
-//! Invariant: a room is in the table from the offer on. So seats can queue for it while it is
-//! claimed, and a process that leaves also hands over the rooms that are just arriving.
+//! Invariant: a room is in the host's table from the offer on. So connections can queue for it
+//! while the host takes ownership, and a process that leaves also hands over the rooms that are
+//! just arriving.
 
 use std::sync::Arc;
 use std::time::Duration;

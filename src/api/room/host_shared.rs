@@ -1,4 +1,6 @@
-//! What the rooms of one kind share on a host.
+//! The state that all game rooms of one kind share on a process: the game's resources, the schedule
+//! by which their saves are batched, and whether they must pause because the cluster is out of
+//! reach.
 
 use std::any::{Any, type_name};
 use std::sync::Arc;

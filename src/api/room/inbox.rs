@@ -1,4 +1,5 @@
-//! The one queue through which a room hears from all of its seats and its background tasks.
+//! The one queue through which a game room hears from all of its players' connections (*seats*) and
+//! its background tasks.
 //!
 //! Invariant: it is bounded even while the room reads nothing. Only so many seats can wait in it, a
 //! seat sends no input before its welcome and stops at `BACKLOG_MAX`, and a task posts once.

@@ -1,4 +1,5 @@
-//! A join as [`Room::authenticate`](super::Room::authenticate) sees it, outside the room.
+//! A player's request to join, as the game's [`Room::authenticate`](super::Room::authenticate) sees
+//! it. That check runs outside the room, which plays on meanwhile.
 
 use std::any::Any;
 use std::fmt::Display;

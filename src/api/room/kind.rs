@@ -1,4 +1,5 @@
-//! One kind of room as one node sees it, and the names under which it is stored.
+//! Describes one kind of game room, such as `match`, on this node: its rules, its known hosts, and
+//! the names of its keys and services in the cluster.
 
 use std::sync::Arc;
 

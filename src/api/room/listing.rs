@@ -1,6 +1,7 @@
-//! The listing of rooms: one bound hash, which the page reads too.
+//! The cluster-wide list of running game rooms, which `Rooms::list` and the status page read.
 //!
-//! A room's owner writes its row, and the next owner overwrites it. So a room stays listed during
+//! It is one hash with a row for each room. The process that runs a room writes its row, and the
+//! next one overwrites it. The row is bound to its writer's session. So a room stays listed during
 //! a hand-over, and vanishes with a process that dies.
 
 use std::time::Duration;

@@ -1,18 +1,24 @@
-//! Game rooms that run on any process of the fleet, and outlive deploys, crashes and their own bugs.
+//! Game rooms that run on any process of a cluster, and outlive deploys, crashes and their bugs.
 //!
 //! A game implements [`Room`], and each process calls [`Node::rooms`](crate::node::Node::rooms).
 //! Players reach a room through a [`Seat`]. In the repository, `docs/rust/rooms.md` is the guide.
 
-// A room is a claim, a seat has a channel to its owner, and the listing is a bound hash. Only
-// `game`, `context`, `rules`, `handle` and `seat` know the game's types, so the rest is compiled once.
+// Each room runs on one process, its host, which owns it through a claim: a cluster-wide lock that
+// also holds the room's save. A seat has a channel to the present host, which is part of a shared
+// stream (a trunk) if the host is another process. An input travels this way:
 //
 // socket ─► Seat ─► channel ─► (trunk) ─► inbox ─► room_seat ─► schedule ─► runner ─► Room::handle
 //
-// `relay` finds each owner for a seat, by `paths`. `timeline` keeps a room's time across a crash.
+// `relay` connects a seat to each new host, with the help of `paths`. `timeline` keeps a room's
+// timers right across a crash.
 //
 // `placement` chooses a host: for new rooms (`creation`), in a deploy (`departure`), after a crash
-// (`recovery`), and to spread them (`balance`). `failure` contains a game's panics, `crash_marker`
-// what ends its process, and `fields` its changes from one release to the next.
+// (`recovery`), and to spread the rooms (`balance`). `failure` limits the retries of a room that
+// panics, `crash_marker` finds a room that ends its process, and `fields` carries a state from one
+// release of the game to the next.
+//
+// Only `game`, `context`, `rules`, `handle` and `seat` know the game's types, so the rest is
+// compiled once.
 
 mod activity;
 mod admission;

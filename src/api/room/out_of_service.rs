@@ -1,5 +1,8 @@
-//! The part of rooms and joins when a game goes out of service; see
-//! `src/node/hosting/game_server.rs`.
+//! Stops a process's game rooms when it goes out of service without a host to move them to. They
+//! are saved and released, and joins fail so that clients connect again.
+//!
+//! That happens when a container that this one cannot reach takes over through the object store,
+//! and when a shutdown runs out of time; see `src/node/hosting/game_server.rs`.
 
 use std::time::Duration;
 

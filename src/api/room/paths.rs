@@ -1,4 +1,5 @@
-//! Finds the path from a seat to a host: within this process, or on a trunk.
+//! Finds the way from a player's connection to the process that hosts the room: directly within
+//! this process, or on a *trunk*, a byte stream that many connections share.
 //!
 //! Invariant: all handles of a node share one trunk to each host of a kind, and one attempt to dial it.
 

@@ -1,7 +1,8 @@
-//! The choice of a host for a room.
+//! Chooses the process that is to run a game room, and offers the room to it.
 //!
-//! Each host keeps its number of rooms and its release in two bound hashes. Invariant: a room is
-//! given only to a host that has read its save, or runs the release that has.
+//! Each host publishes its number of rooms and its release of the game in two hashes, whose fields
+//! end with its session. Invariant: a room is given only to a host that has read its save, or runs
+//! the release that has.
 
 use std::cmp::Reverse;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

@@ -1,4 +1,5 @@
-//! The two ends of the channel between a seat and its room.
+//! The sending handles between a player's connection (a *seat*) and its game room. They hide
+//! whether the two are in the same process.
 //!
 //! Within a process, a port puts its messages straight into the queue of the other end. Otherwise it
 //! writes them to a [`Trunk`], behind which another port does that.

@@ -1,4 +1,7 @@
-//! The queues between a player and the room. `channel.rs` serves their other side.
+//! Buffers one player's inputs to a game room and the room's outputs to that player.
+//!
+//! The public `Seat` writes and reads these queues, and `channel.rs` serves their other side. They
+//! outlast a move of the room, and an input stays queued until the room has saved it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

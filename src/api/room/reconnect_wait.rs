@@ -1,7 +1,9 @@
-//! The wait of a restored room for the clients whose seats have died with their process.
+//! Pauses a game room that was restored after a crash until the clients have reconnected whose
+//! connections died with a process.
 //!
-//! Such a client has the inputs since the save, and their times, but must join before it can send
-//! them. Invariant: during the wait, the room handles joins, and neither inputs nor timers.
+//! Such a client has its inputs since the last save, and their times, but must join before it can
+//! send them again. Invariant: during the wait, the room handles joins, and neither inputs nor
+//! timers.
 
 use std::time::Duration;
 

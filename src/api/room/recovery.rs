@@ -1,4 +1,4 @@
-//! Finds hosts for rooms that have a save but no owner, as after a crash.
+//! Restarts the game rooms that have a save but no process that runs them, as after a crash.
 //!
 //! One host of each kind does this as a singleton, so the processes do not race for the rooms.
 //! Invariant: a save that no host can read is left untouched, and offered again.

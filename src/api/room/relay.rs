@@ -1,4 +1,5 @@
-//! The task behind a seat, which connects it to each owner of its room in turn.
+//! The task that keeps a player's connection (a *seat*) attached to its game room. It finds the
+//! process that runs the room, and connects again whenever the room moves or is restored.
 //!
 //! It takes no part in the messages, which `channel.rs` handles.
 

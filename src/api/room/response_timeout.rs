@@ -1,4 +1,5 @@
-//! Ends the seats that have waited too long for their rooms. One task checks all seats of a node.
+//! Ends a player's connection (a *seat*) with an error when its game room has not answered for too
+//! long. One task checks all seats of a node.
 //!
 //! Invariant: a seat that is connected and waits for nothing is never ended, unless its own process
 //! has lost the cluster.

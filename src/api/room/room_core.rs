@@ -1,4 +1,5 @@
-//! Everything in a running room except the game's own value: seats, timers and pending events.
+//! The part of a running game room that the library manages: its players' connections (*seats*),
+//! its timers, and its pending events and outputs. The game's own state is not in it.
 //!
 //! `schedule.rs` decides which event comes next, and `admission.rs` who gets a seat.
 

@@ -1,4 +1,5 @@
-//! The room's end of a seat. `channel.rs` is the player's end.
+//! A game room's record of one player's connection (a *seat*): its unhandled inputs, its
+//! unconfirmed outputs, and how far its join has got. `channel.rs` is the player's end.
 //!
 //! Invariants: an output is kept until the seat confirms it. The seat hears that it has joined or
 //! ended only once that is saved, so every later owner of the room agrees.

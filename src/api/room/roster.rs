@@ -1,7 +1,7 @@
-//! What a room remembers of a player from one seat to the next: the number of the player's inputs,
-//! and whether a place is kept.
+//! What a game room remembers of a player between connections, so that the player can reconnect:
+//! how many inputs it has handled, and whether it keeps the player's place.
 //!
-//! Invariant: a player with a seat or a kept place is never forgotten.
+//! Invariant: a player who is connected or has a kept place is never forgotten.
 
 use std::time::Duration;
 

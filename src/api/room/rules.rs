@@ -1,4 +1,5 @@
-//! The adapter that hides a game's types from the rest of this module.
+//! Erases the types of a game's `Room`, so that the rest of this module is not generic and is
+//! compiled only once.
 //!
 //! Invariant: no panic of the game's code leaves this file, except from the futures that it returns.
 

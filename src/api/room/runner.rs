@@ -1,4 +1,5 @@
-//! The task of one room: it passes events to the game, and has it saved.
+//! The task that runs one game room: it passes events to the game's code, contains its panics, and
+//! has the room saved.
 //!
 //! `catch_up.rs` has its first steps after a crash, and `exit.rs` its last.
 

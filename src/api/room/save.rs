@@ -1,7 +1,9 @@
-//! What a room stores in its claim.
+//! The format of a game room's save, from which another process continues the room: the game's
+//! state, its timers, and each player's progress.
 //!
-//! Invariant: this is a stored format, so variants and fields keep their order. A release that
-//! cannot decode a save refuses the room. New data therefore goes into the [`Annex`].
+//! The save is stored in the room's *claim*, the cluster-wide lock that its host holds. Invariant:
+//! variants and fields keep their order. A release that cannot decode a save refuses the room. New
+//! data therefore goes into the [`Annex`], which is JSON.
 
 use std::time::Duration;
 

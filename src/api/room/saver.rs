@@ -1,4 +1,5 @@
-//! Writes a room's save and its listing, while the room plays on.
+//! Writes a game room's save and its row in the list of rooms to the cluster, while the room plays
+//! on.
 //!
 //! Invariants: one write is under way at a time. A state that cannot be read back replaces no save.
 

@@ -1,8 +1,9 @@
-//! Decides which event of a room comes next.
+//! Decides which event a game room handles next: a player's input, a join, a timer, or the end of
+//! background work.
 //!
-//! Invariants: a timer fires after the inputs that came before it was due, also those that seats
-//! send again after a crash. Seats take turns, and a tick waits for inputs for one period at most,
-//! so neither a busy player nor a fast timer starves the others.
+//! Invariants: a timer fires after the inputs that came before it was due, also those that are sent
+//! again after a crash. Players take turns, and a tick waits for inputs for one period at most, so
+//! neither a busy player nor a fast timer starves the others.
 
 use std::ops::Range;
 use std::time::Duration;

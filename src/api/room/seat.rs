@@ -1,4 +1,5 @@
-//! A player's seat.
+//! [`Seat`], a player's connection to a game room. It sends inputs and receives outputs, and
+//! follows the room to other processes.
 
 use std::future::poll_fn;
 use std::marker::PhantomData;

@@ -1,4 +1,5 @@
-//! Finds out whether a seat that has lost its stream will return.
+//! Finds out whether a player's connection (a *seat*) that has lost its stream to the room still
+//! exists and will return, or has ended.
 //!
 //! A slow seat and an ended one are equally silent. So each seat listens on a service of its own for
 //! as long as it exists, and the room asks for that service. Invariant: time alone never removes a

@@ -1,4 +1,5 @@
-//! Connects a browser's WebSocket to a seat. `client.js` is the other end.
+//! Bridges a browser's WebSocket to a player's connection to a game room (a *seat*). `client.js` is
+//! the other end.
 //!
 //! Invariant: the client learns how many of its inputs the room has saved, at the start and as that
 //! grows. It sends the rest again through its next socket, so each takes effect once.

@@ -1,8 +1,10 @@
-//! Keeps a release that cannot read the running matches from replacing the container that can.
+//! Keeps a new release of a game that cannot read the running matches from replacing the container
+//! that can.
 //!
-//! After a hand-over through the store, the predecessor takes the lease back from a server that does
-//! not listen. So such a release waits before it listens. Invariant: it never fails, and starts in
-//! the end whenever the lease stays with it.
+//! Containers that cannot reach each other pass the right to serve through a lease in the object
+//! store. The old one takes the lease back if the new server does not listen. So a release that
+//! cannot read a match waits before it listens. Invariant: it never fails, and starts in the end
+//! whenever the lease stays with it.
 
 use std::time::Duration;
 

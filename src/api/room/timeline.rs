@@ -1,4 +1,7 @@
-//! A room's time across a crash: what ran since its save runs again, and the rest never passed.
+//! Keeps a game room's timers right across a crash.
+//!
+//! The time from the last save to the crash is replayed, with its timers and inputs in order. By
+//! default, the downtime after that does not count, so that no player loses on time.
 //!
 //! ```text
 //!  save ───── replayed, timers and inputs in order ───── stop ───── timers stand still ───── now

@@ -1,4 +1,5 @@
-//! One byte stream that carries the channels of all seats from one node to one host.
+//! Multiplexes all player connections (*seats*) from one node to one host of game rooms over a
+//! single byte stream, the *trunk*. Each seat has a numbered channel on it.
 //!
 //! Ports append their frames to a buffer, and one task writes it and passes on what arrives. A peer
 //! of release 0.6 or earlier needs a stream for each seat, which is a trunk with a single channel.

@@ -1,4 +1,5 @@
-//! The messages on a byte stream to a host, and their framing.
+//! The messages that other processes exchange with a host of game rooms, and their framing on a
+//! byte stream: offers of rooms, joins, inputs and outputs.
 //!
 //! Invariant: variants and fields keep their order, because two releases talk during a deploy. A
 //! [legacy](Wire::is_legacy) peer gets none of the variants that release 0.5.0 lacks.

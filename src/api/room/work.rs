@@ -1,4 +1,5 @@
-//! The game's tasks that run beside a room, and post their outcome to its inbox.
+//! Runs a game's background tasks, such as database calls, beside its room, and delivers each
+//! outcome to the room as an event.
 //!
 //! Invariant: each piece of background work leads to one `Done`, unless the room finishes first. The
 //! save names the work that is under way, so the next host can report it as interrupted.

@@ -1,7 +1,8 @@
-//! The task that gives out the places of one filter, for the whole fleet.
+//! The task that assigns waiting players to game rooms. The cluster runs one for each matchmaking
+//! filter, so that concurrent searches fill rooms instead of each creating one.
 //!
-//! The first process that needs it takes its claim, and runs it until it is idle. It stores nothing:
-//! if it ends, its players ask the next one.
+//! The first process that needs it takes its *claim* (a cluster-wide lock), and runs it until it is
+//! idle. It stores nothing: if it ends, its players ask the next one.
 //!
 //! Release 0.6.0 asks no matchmaker, and creates rooms under another claim, the *creation lock*.
 //! Invariant: a room that the waiting players cannot fill is created only with the creation lock,

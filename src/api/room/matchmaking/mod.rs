@@ -1,9 +1,9 @@
-//! Finds a room with a free place, or creates one.
+//! Matchmaking: finds a game room with a free place for a player, or creates one.
 //!
-//! The rooms that take players are in one bound hash for each filter, which their owners keep up to
-//! date. One `matchmaker` for each filter reads it, and tells the players in its `queue` which room
-//! to join or create. Invariant: only the room decides who gets a seat. So a matchmaker that is
-//! wrong or ends costs a player another attempt, and never overfills a room.
+//! For each filter, one hash lists the rooms that take players, and their hosts keep it up to date.
+//! One `matchmaker` for each filter reads it, and tells the players in its `queue` which room to
+//! join or create. Invariant: only the room decides who may join. So a matchmaker that is wrong or
+//! ends costs a player another attempt, and never overfills a room.
 
 mod matchmaker;
 mod protocol;

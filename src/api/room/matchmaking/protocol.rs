@@ -1,4 +1,7 @@
-//! What a player's process and a matchmaker say to each other, on one stream for each attempt.
+//! The messages between a process that seeks a room for a player and the matchmaker.
+//!
+//! Each attempt has its own stream. The process states its wish, is ordered to join or create a
+//! room, and reports the result:
 //!
 //! ```text
 //! Wish ─►   ◄─ Order   [Report::Created ─►]   Report ─►

@@ -1,4 +1,5 @@
-//! Leads a player back to a place that the player may never have heard of.
+//! Sends a player who searches again back to the room that was already joined, if the answer to
+//! that join may have been lost.
 //!
 //! A connection or its process can end between the save of a join and the answer. The client then
 //! searches again, while its first room would wait for it in vain. Invariant: a room is noted before

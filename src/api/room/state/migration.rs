@@ -1,8 +1,10 @@
-//! Shows a state to `Room::migrate` as a `Value`, and applies the changes to the exact state.
+//! Lets `Room::migrate` edit a saved game state as a JSON `Value`, without damaging the parts that
+//! it leaves alone.
 //!
-//! A `Value` sorts its keys, and has neither notes nor 128-bit numbers. So each part of the result
-//! is traced to its origin, which supplies those. Invariant: the origin never changes the `Value`
-//! that a part has, and a field that is left alone is its own origin.
+//! A `Value` sorts its keys, and has neither 128-bit numbers nor the notes on what JSON cannot
+//! express. So each part of the result is traced to its origin in the saved state, which supplies
+//! those. Invariant: the origin never changes the `Value` that a part has, and a field that is left
+//! alone is its own origin.
 
 use std::collections::VecDeque;
 

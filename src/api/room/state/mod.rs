@@ -1,4 +1,5 @@
-//! The encoding of a game's state: JSON, with notes on what JSON cannot express.
+//! The encoding of a game room's saved state: JSON, followed by *notes* on what JSON cannot
+//! express, such as infinite numbers and map keys that are not strings.
 //!
 //! ```text
 //! {"best":null,"grid":{"[1,2]":7}}   NUL   8p13k     byte 8 is infinity; the key 13 bytes on is JSON

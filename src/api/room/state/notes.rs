@@ -1,7 +1,9 @@
-//! The notes on a state's JSON, and the walk through JSON that has notes.
+//! Encodes and decodes the *notes* that follow the JSON of a saved game state, and walks through
+//! the JSON together with them.
 //!
-//! A note is stored as its distance in bytes from the note before, and a letter. Invariant: notes
-//! are sorted by position, and of those at one position the outermost comes first.
+//! A note marks a value that JSON cannot express, such as NaN, `Some(None)` or a map key that is
+//! not a string. It is stored as its distance in bytes from the note before, and a letter.
+//! Invariant: notes are sorted by position, and of those at one position the outermost comes first.
 
 use std::fmt;
 

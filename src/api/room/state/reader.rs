@@ -1,4 +1,5 @@
-//! Reads a state. Each part that has no notes is left to `serde_json`.
+//! The serde deserializer for a saved game state, which is JSON with *notes* on the values that
+//! JSON cannot express. Each part that has no notes is left to `serde_json`.
 //!
 //! serde reads tagged, untagged and flattened types without saying what it expects. So the notes
 //! alone must be enough for `deserialize_any` to return what was written.

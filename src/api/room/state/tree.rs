@@ -1,6 +1,8 @@
-//! A state that can be edited without its type.
+//! A saved game state as a tree that can be edited without its Rust type, for migrations and for
+//! fields that a release does not know.
 //!
-//! Invariant: what is not edited keeps its order, its digits and its notes.
+//! Invariant: what is not edited keeps its order, its digits, and its notes on what JSON cannot
+//! express.
 
 use indexmap::IndexMap;
 use serde_json::{Result, Value};

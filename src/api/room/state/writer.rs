@@ -1,4 +1,5 @@
-//! Writes a state as `serde_json` would, and notes what that would lose or refuse.
+//! The serde serializer for a game's state. It writes JSON as `serde_json` would, and adds a *note*
+//! for each value that `serde_json` would lose or refuse, such as NaN.
 
 use serde::ser::{self, Serialize, Serializer};
 use serde_json::{Error, Result};
