@@ -1,7 +1,8 @@
-//! One order of writes, and reads that see it, within one formation.
+//! Puts all writes into one order with Raft, and provides reads that see that order.
 //!
-//! Runs the `openraft` engine and this node's session. A reply comes only from an entry that this
-//! node has applied. Only `cluster` uses this folder, and only these two use `openraft`.
+//! This code runs the `openraft` engine and this node's session, within one unbroken Raft history
+//! (a *formation*); `cluster` recovers when that cannot continue. A reply comes only from an entry
+//! that this node has applied. Only `cluster` uses this folder, and only these two use `openraft`.
 //!
 //! ```text
 //!   submit ─► writer ─► propose ─► openraft ─► machine ─► state ─► pending ─► caller

@@ -1,4 +1,5 @@
-//! Checks the entries and snapshots from a source, and passes them to the engine.
+//! Checks the entries and snapshots that another node relays to this observer, which has no vote,
+//! and passes them to the Raft engine.
 //!
 //! Preserves their order, and keeps a partial snapshot across streams. Invariant: input that is
 //! fatal to the engine never reaches it, such as a gap, an uncommitted vote or a snapshot newer

@@ -1,4 +1,5 @@
-//! How far this node is behind the source that it follows.
+//! Measures how far an observer, which has no vote, is behind the node that relays the log to it
+//! (its *source*).
 //!
 //! Records each index that the source announces, with its time, until it is applied here. Also
 //! keeps the delays of the latest entries. Pure. Invariant: both lists are bounded, whatever the

@@ -1,4 +1,5 @@
-//! A ring buffer of recent frames, each encoded once and shared by all followers.
+//! A ring buffer of recent log entries for relaying to observers, so that each frame is encoded
+//! once and shared by all of them.
 //!
 //! Bounded in bytes. Pure. Invariant: the frames are consecutive, and the last one ends at `head`.
 

@@ -1,4 +1,5 @@
-//! Decides which sources an observer tries, in which order, and which followers a source accepts.
+//! Spreads the work of relaying the log to observers, which have no vote. Decides which nodes an
+//! observer tries as its *source*, in which order, and which followers a source accepts.
 //!
 //! Pure functions. Invariants: the leader is tried last unless it is the only voter; nodes that see
 //! the same voters spread evenly over them.

@@ -1,4 +1,4 @@
-//! Tracks this node's current source and the other possible sources.
+//! Tracks which node relays the log to this observer (its *source*), and which others could.
 //!
 //! Includes the lag behind the current source. Invariant: this state is bounded, whatever a source
 //! sends.

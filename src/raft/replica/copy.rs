@@ -1,6 +1,7 @@
-//! Whether this node wants a copy of the state, and which calls are using it.
+//! Tracks whether this node wants a copy of the state, and which calls are using it, so that the
+//! copy is not dropped under them.
 //!
-//! `light/roles.rs` acts on this. Invariant: a node does not become light while a [`CopyGuard`]
+//! `light/roles.rs` acts on this. Invariant: a node does not give up its copy while a [`CopyGuard`]
 //! exists.
 
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! The messages between a light node and its gateway.
+//! The messages between a *light node*, which has no copy of the state, and the replica that serves
+//! it (its *gateway*).
 //!
 //! ```text
 //! light node:  Hello         Start          Ping, Ask, Cancel …

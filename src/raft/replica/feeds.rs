@@ -1,4 +1,5 @@
-//! A gateway's queues to its light nodes, filled while it applies entries.
+//! Queues the results of log entries for the *light nodes* that this replica serves. They have no
+//! copy of the state, so each learns from its queue, or *feed*, what its writes have done.
 //!
 //! `light/gateway.rs` sends them. Invariant: after its beginning, a feed has the outcome of every
 //! entry that concerns its node, in log order, or it is closed.

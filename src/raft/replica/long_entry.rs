@@ -1,7 +1,8 @@
-//! Long entries, such as one that adds a million members to a set.
+//! Keeps a log entry that takes long to apply, such as one that adds a million members to a set,
+//! from blocking the node.
 //!
-//! Another thread applies such an entry to a fork, so that heartbeats and sessions continue.
-//! Linearizable reads wait for it, as for any committed entry.
+//! Another thread applies such an entry to a fork of the state, so that heartbeats and sessions
+//! continue. Linearizable reads wait for it, as for any committed entry.
 
 use std::io;
 use std::sync::OnceLock;

@@ -1,4 +1,5 @@
-//! A light node's view of the state, and the switch between that and a copy.
+//! What a *light node* keeps in place of a copy of the state: its own session and its log position,
+//! as a replica reports them on a stream (the *feed*). Also switches between that and a full copy.
 //!
 //! Invariant: pending calls are settled either from the feed or from the copy, never from both. A
 //! switch settles them as a snapshot does, and never goes back in the log.

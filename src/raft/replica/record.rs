@@ -1,4 +1,5 @@
-//! Describes a copy of the state, wherever it is, and orders such copies. Pure.
+//! Describes a copy of the state by its log position, wherever it is kept, and orders such
+//! descriptions, so that a recovery can find the newest copy. It does no I/O.
 //!
 //! Records are sent and stored as JSON. If a history continued past a record, one of that record's
 //! holders took part and has a later record.

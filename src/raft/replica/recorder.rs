@@ -1,4 +1,5 @@
-//! The trait through which a node writes its journal and reads the copies on its machine.
+//! The trait through which a node writes its applied entries to a file that survives a crash of the
+//! process (its *journal*), and reads the copies that other processes have left on its machine.
 //!
 //! `rendezvous` implements it. Invariant: an entry is recorded before a caller hears of its effect.
 

@@ -1,4 +1,4 @@
-//! Reads a store without starting a node, for tools that inspect what a node has done.
+//! Reads a node's data folder without starting the node, for tools that inspect what it has done.
 //!
 //! Invariant: the snapshot and the entries give the state that the node would reach once all its
 //! entries were committed.

@@ -1,6 +1,8 @@
-//! The open sessions and their roles, readable without a lock on the keyspace.
+//! The list of the cluster's open sessions, one for each running node, and their roles. It is
+//! readable without a lock on the keyspace.
 //!
-//! A replica derives them from its state, and a light node gets them from its gateway.
+//! A replica derives it from its state, and a node without a copy of the state gets it from the
+//! replica that serves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

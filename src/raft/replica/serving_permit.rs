@@ -1,7 +1,9 @@
-//! The permit: the time until which no other side of a fleet with a store can serve.
+//! Tracks until when this node may serve under its cluster's lease in the object store. Until that
+//! time, its *permit*, no other side of a partition can serve.
 //!
-//! `cluster/store` obtains permits, and the leader checks one for each batch and read. Times are those of
-//! `Clock::elapsed`, which counts a suspend. Without a store, the check is one atomic load.
+//! `cluster/store` obtains permits, and the leader checks one for each batch and read. Times are
+//! those of `Clock::elapsed`, which counts a suspend. Without a store, the check is one atomic
+//! load.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

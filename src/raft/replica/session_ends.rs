@@ -1,4 +1,5 @@
-//! Remembers which bound values each session still owned when it ended.
+//! Remembers which values the cluster deleted with each session that has ended, so that a node
+//! which returns restores exactly those.
 //!
 //! A node that was cut off may have missed the end of its session, and the deletion of some of its
 //! values before that. It asks for this list, and restores only what is on it. The lists are not

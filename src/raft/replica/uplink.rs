@@ -1,9 +1,9 @@
-//! A light node's current gateway, and its unanswered questions.
+//! Tracks which replica serves this node while it has no copy of the state, and the queries that
+//! this replica has yet to answer.
 //!
-//! `light/attach.rs` runs the feed. Invariant: a question is asked again on each new feed until it
-//! is answered or cancelled.
-//!
-//! The gateway is the replica that serves this node, and the feed is the stream to and from it.
+//! That replica is the *gateway*, and the stream to and from it is the *feed*, which
+//! `light/attach.rs` runs. Invariant: a question is asked again on each new feed until it is
+//! answered or cancelled.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! This node's promise to follow another formation, after the majority of its own has died.
+//! Holds this node's promise to follow a survivor that restarts the cluster, after the majority has
+//! died.
 //!
-//! While the promise holds, the node neither votes nor confirms reads in its own formation, and
+//! While the promise holds, the node neither votes nor confirms reads in the old Raft group, and
 //! makes no promise to another node.
 
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Keeps reads linearizable under a leader of an earlier release, which hides long entries.
+//! Keeps reads linearizable under a leader of an earlier release, which hides *long* entries: those
+//! that take long to apply.
 //!
 //! Such a leader serves reads from before a long entry until it has applied that entry, so no other
 //! node may show it sooner. A node therefore asks for clearance while it works on the entry. A

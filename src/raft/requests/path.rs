@@ -1,4 +1,5 @@
-//! How this node reaches the leader: directly as a replica, or through its gateway as a light node.
+//! Chooses how this node reaches the leader: directly if it is a replica, or through a replica (its
+//! *gateway*) if it has no copy of the state.
 //!
 //! Writes, calls and status go through [`LeaderPath`], so that they need not know the role. Fetch
 //! the path for each use, because the role can change at any time.

@@ -1,4 +1,5 @@
-//! Asks other replicas what ended sessions owned; see `replica/session_ends.rs`.
+//! Asks other replicas which values were deleted with an ended session, so that its node can
+//! restore them; see `replica/session_ends.rs`.
 
 use std::time::Duration;
 

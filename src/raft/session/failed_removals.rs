@@ -1,9 +1,12 @@
-//! Remembers the removals that this node's callers have attempted without success.
+//! Remembers the deletions that this node's callers have attempted without success, so that the
+//! node does not restore those values after an outage.
 //!
-//! A bound value that one of them names is *withdrawn*: no new session restores it, and
-//! `node/removals.rs` removes it from a session that has lasted. Invariants: a bind that was
-//! submitted after a removal and has taken effect ends that removal's claim on its value. No part
-//! of a transaction is carried out alone. The records take at most [`BYTES_MAX`].
+//! A *bound* value is one that the cluster deletes when its owner's session ends, and that the
+//! owner restores in its next session. One that a failed removal names is *withdrawn*: no new
+//! session restores it, and `node/removals.rs` removes it from a session that has lasted.
+//! Invariants: a bind that was submitted after a removal and has taken effect ends that removal's
+//! claim on its value. No part of a transaction is carried out alone. The records take at most
+//! [`BYTES_MAX`].
 
 use std::slice;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Queues the changes of hashes and sets for the followers that this replica serves.
+//! Queues the changes of hashes and sets for the callers that watch them through this replica.
+//! These *followers* are not Raft's.
 //!
 //! `keyspace/follow.rs` records the changes, and `node/follow` delivers them. Followers are added
 //! and changes are queued under the keyspace's lock, so a queue begins exactly at its snapshot.

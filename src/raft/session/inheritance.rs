@@ -1,8 +1,9 @@
-//! Keeps a bound value deleted, if it was deleted on the winning side of a split.
+//! Keeps a node that returns after a split from restoring a value of its session that was deleted
+//! on the winning side.
 //!
-//! A node on the other side still has the value, and would restore it when it returns. But the winner
-//! remembers what the node's session owned at its end. Invariant: that list judges only the values
-//! that the winner is known to have had.
+//! The node still has the value, and would normally restore it in its new session. But the winner
+//! remembers what the node's old session owned at its end. Invariant: that list judges only the
+//! values that the winner is known to have had.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! Says which values a command removes, and which it binds. Pure.
+//! Works out which values a command deletes, and which it ties to a session (*binds*), for
+//! `failed_removals.rs`. It does no I/O.
 //!
 //! A pop, a move or a script removes nothing here. Its caller has not named the value, or wants it
 //! elsewhere, so removing it without the rest of the command would lose it.
