@@ -22,7 +22,7 @@ use quorate_base::ids::{NodeId, Placement};
 use quorate_base::time::Clock;
 use quorate_base::{task, variables};
 use quorate_cluster::test_hook::TestHook;
-use quorate_cluster::{self, Backup, CopyMode, Store, Timing, Voting};
+use quorate_cluster::{Backup, CopyMode, Store, Timing, Voting};
 use quorate_data::command::Level;
 use quorate_data::command::users::UsersFile;
 use quorate_data::keyspace::Limits;
