@@ -1,6 +1,7 @@
-//! A hash or a set as a typed stream: a snapshot, and then each change.
+//! Lets a Rust program watch a hash or a set: it gets the contents, and then each change, converted
+//! to its own types.
 //!
-//! Invariant: a field that cannot be converted is reported as an error, and costs no other field.
+//! Invariant: a field that cannot be converted is reported as an error, and the others still arrive.
 
 use std::fmt;
 use std::future::poll_fn;

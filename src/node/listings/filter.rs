@@ -1,4 +1,5 @@
-//! Filters and sorts rows as the published JavaScript drivers do.
+//! Filters and sorts the listings of game rooms for the matchmaker, with the same results as
+//! Colyseus' own drivers, which are written in JavaScript.
 //!
 //! Implements JavaScript's `===`, `<` and `>`, the fall-through to metadata, and the defaults of
 //! missing fields. Pure. Invariant: no row, condition or order causes a panic, whatever types are

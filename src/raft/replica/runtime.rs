@@ -1,4 +1,5 @@
-//! Tokio as the engine's runtime, with the cheaper channel of `watch_channel.rs`.
+//! Tells openraft to run on Tokio, but with the watch channel of `watch_channel.rs`, which takes
+//! less CPU time than Tokio's.
 
 use std::time::Duration;
 

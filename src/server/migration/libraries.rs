@@ -1,4 +1,4 @@
-//! Carries libraries of Lua functions between Redis and the cluster.
+//! Copies libraries of Lua functions between the old Redis and the cluster during a migration.
 //!
 //! Handles the initial snapshot and write-back; later `FUNCTION` commands arrive in the replication
 //! stream. Invariant: only libraries that the cluster has deleted are deleted from Redis.

@@ -1,4 +1,5 @@
-//! Tracks, reports and schedules retries of the keys that Redis rejected during write-back.
+//! During a migration, the cluster can write its changes back to the old Redis. This tracks the
+//! keys that Redis has rejected, reports them, and schedules their retries.
 //!
 //! Invariant: `report` returns `Some` whenever Redis may differ from the last state sent to it.
 
