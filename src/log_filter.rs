@@ -5,6 +5,7 @@
 /// Each released module, and the paths in `src` of the modules that log in its place.
 /// The first match counts.
 const RENAMED: &[(&str, &[&str])] = &[
+    // Up to release 0.5.0.
     ("adapters::http", &["server::http"]),
     ("adapters::ports", &["server::ports"]),
     ("adapters::resp", &["server::resp"]),
@@ -30,6 +31,19 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("time", &["base::time"]),
     ("transport", &["net::transport"]),
     ("tunnel", &["net::tunnel"]),
+    // Up to release 0.7.0.
+    ("api::room::aside", &["api::room::out_of_service"]),
+    ("api::room::reunion", &["api::room::reconnect_wait"]),
+    ("api::room::site", &["api::room::host_shared"]),
+    ("api::room::trial", &["api::room::crash_marker"]),
+    ("cluster::recovery::machine::census", &["cluster::recovery::machine::slow_path"]),
+    ("cluster::recovery::machine::survey", &["cluster::recovery::machine::fast_path"]),
+    ("cluster::recovery::machine::take", &["cluster::recovery::machine::acquisition"]),
+    ("cluster::store::roll", &["cluster::store::outage"]),
+    ("cluster::store::term", &["cluster::store::leadership"]),
+    ("node::fleet::admission", &["node::fleet::readiness_gate"]),
+    ("node::fleet::suspension", &["node::fleet::pause_detector"]),
+    ("node::overview::news", &["node::overview::light_updates"]),
 ];
 
 /// The folders of `src` that are crates of their own, such as `quorate_net`.
@@ -43,23 +57,25 @@ const CRATES: &[&str] = &["base", "data", "net", "disk", "raft", "cluster"];
 /// ```
 #[must_use]
 pub fn log_filter(filter: &str) -> String {
-    let directives = filter.split(',').map(|it| rename(it.trim()).unwrap_or_else(|| it.to_owned()));
+    let directives = filter
+        .split(',')
+        .map(|it| it.trim().strip_prefix("quorate::").map_or_else(|| it.to_owned(), rename));
     directives.collect::<Vec<_>>().join(",")
 }
 
-fn rename(directive: &str) -> Option<String> {
-    let path = directive.strip_prefix("quorate::")?;
+fn rename(path: &str) -> String {
     if let Some(rest) = strip_module(path, "consensus::survival") {
         // Its files are divided differently now, so a filter for one of them selects all.
         let level = rest.find(['=', '[']).map_or("", |at| &rest[at..]);
-        return Some(target(&format!("cluster::recovery{level}")));
+        return target(&format!("cluster::recovery{level}"));
     }
     let renamed = RENAMED.iter().find_map(|(released, modules)| {
         let rest = strip_module(path, released)?;
-        let targets: Vec<_> = modules.iter().map(|it| target(&format!("{it}{rest}"))).collect();
+        // A later release may have renamed it again.
+        let targets: Vec<_> = modules.iter().map(|it| rename(&format!("{it}{rest}"))).collect();
         Some(targets.join(","))
     });
-    Some(renamed.unwrap_or_else(|| target(path)))
+    renamed.unwrap_or_else(|| target(path))
 }
 
 /// Puts the name of the crate in front of a path in `src`.
@@ -83,7 +99,7 @@ mod tests {
         for (released, today) in [
             ("info,quorate::membership=trace", "info,quorate_net::gossip=trace"),
             ("quorate::pubsub::hub", "quorate_net::pubsub::hub"),
-            ("quorate::consensus::vault::head=off", "quorate_cluster::store::head=off"),
+            ("quorate::consensus::vault::term=off", "quorate_cluster::store::leadership=off"),
             ("quorate::consensus::survival::take=info", "quorate_cluster::recovery=info"),
             ("quorate::net::gossip=info", "quorate_net::gossip=info"),
             ("quorate::raft[write]=trace", "quorate_raft[write]=trace"),
