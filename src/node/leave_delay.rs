@@ -20,7 +20,7 @@ pub(crate) enum LeaveStep {
 #[derive(Default)]
 pub(super) struct LeaveSteps([watch::Sender<bool>; 3]);
 
-/// Keeps the node from leaving, or from stepping aside, until it is dropped.
+/// Keeps the node from leaving, or from going out of service, until it is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaveDelay(pub(super) watch::Receiver<bool>);
 

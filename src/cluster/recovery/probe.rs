@@ -63,8 +63,8 @@ impl Recovery {
         let others: Vec<_> = replies.into_iter().flatten().collect();
         let mut local = self.local_peer(&suspects).await;
         local.report.dead.extend(displaced);
-        let witnesses = others.iter().chain([&local]).map(|it| it.node);
-        let traits = self.traits_of(suspects.iter().map(|(node, _)| *node).chain(witnesses));
+        let reporters = others.iter().chain([&local]).map(|it| it.node);
+        let traits = self.traits_of(suspects.iter().map(|(node, _)| *node).chain(reporters));
         let replies = Replies { asked, suspects, others, local, traits, members: members() };
         let facts = &self.facts();
         let now = Instant::now();

@@ -180,7 +180,7 @@ impl GameServer {
         self.seats.send_replace(true);
     }
 
-    /// Steps aside because a leave has run out of time.
+    /// Goes out of service because a leave has run out of time.
     pub(super) async fn hurry(&self) {
         self.is_overdue.send_replace(true);
         self.leave_service().await;

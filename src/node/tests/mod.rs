@@ -55,10 +55,10 @@ pub(super) async fn node(network: &MemoryNetwork, number: u8, seeds: &[u8], expe
 }
 
 pub(super) async fn start(network: &MemoryNetwork, number: u8, config: Config) -> Node {
-    start_with_witness(network, number, config, None).await
+    start_with_test_hook(network, number, config, None).await
 }
 
-async fn start_with_witness(
+async fn start_with_test_hook(
     network: &MemoryNetwork,
     number: u8,
     config: Config,
@@ -238,11 +238,11 @@ impl TestHook for EventLog {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_witness_observes_the_election_and_each_stage_of_an_entry_in_order() {
+async fn a_test_hook_observes_the_election_and_each_stage_of_an_entry_in_order() {
     let network = MemoryNetwork::new(1);
     let event_log = Arc::new(EventLog::default());
     let witness: Arc<dyn TestHook> = Arc::<EventLog>::clone(&event_log);
-    let node = start_with_witness(&network, 1, config(1, &[], 1), Some(witness)).await;
+    let node = start_with_test_hook(&network, 1, config(1, &[], 1), Some(witness)).await;
     timeout(TEST_TIMEOUT, node.ready()).await.unwrap();
     run(&node, hset("a")).await.unwrap();
     let events = event_log.0.lock();

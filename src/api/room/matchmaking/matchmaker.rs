@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::protocol::{Conversation, Order, Report, Wish};
+use super::protocol::{Assignment, Conversation, MatchRequest, Report};
 use super::queue::{Queue, Ticket};
 use crate::api::Result;
 use crate::api::room::kind::Kind;
@@ -31,7 +31,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 const EVENTS_MAX: usize = 4096;
 
 enum Event {
-    Wish(Ticket, OrdSet<String>, oneshot::Sender<Order>),
+    MatchRequest(Ticket, OrdSet<String>, oneshot::Sender<Assignment>),
     Report(Ticket, Report),
 }
 
@@ -40,7 +40,7 @@ struct Matchmaker {
     /// The name of the hash of open rooms, and of the creation lock.
     key: String,
     queue: Queue,
-    replies: OrdMap<Ticket, oneshot::Sender<Order>>,
+    replies: OrdMap<Ticket, oneshot::Sender<Assignment>>,
     creation_lock: Option<Claim>,
     /// The first part of the last id. It grows, so that ids sort by age.
     serial: u64,
@@ -92,7 +92,7 @@ impl Matchmaker {
         };
         if let Err(error) = outcome {
             for reply in self.replies.into_values() {
-                let _nobody_waits = reply.send(Order::Fail(error.to_string()));
+                let _nobody_waits = reply.send(Assignment::Fail(error.to_string()));
             }
         }
     }
@@ -107,7 +107,7 @@ impl Matchmaker {
             }
             for event in batch {
                 match event {
-                    Event::Wish(ticket, tried, reply) => {
+                    Event::MatchRequest(ticket, tried, reply) => {
                         self.queue.add(ticket, tried);
                         self.replies.insert(ticket, reply);
                     }
@@ -141,32 +141,33 @@ impl Matchmaker {
         };
         let plan =
             self.queue.plan(Instant::now(), &open, self.creation_lock.is_some(), &mut new_id);
-        for (ticket, order) in plan.orders {
+        for (ticket, assignment) in plan.assignments {
             if let Some(reply) = self.replies.remove(&ticket) {
                 // A player who has gone reports that next.
-                let _nobody_waits = reply.send(order);
+                let _nobody_waits = reply.send(assignment);
             }
         }
         Ok(plan.wants_creation_lock)
     }
 }
 
-/// Passes on what one player says. Each wish is followed by a report that ends it.
+/// Passes on what one player says. Each request is followed by a report that ends it.
 async fn attend(mut player: Conversation, number: u64, events: mpsc::Sender<Event>) {
-    let Ok(Some(Wish { waited, tried })) = timeout(REPORT_TIMEOUT, player.receive()).await else {
+    let Ok(Some(MatchRequest { waited, tried })) = timeout(REPORT_TIMEOUT, player.receive()).await
+    else {
         return;
     };
     let now = Instant::now();
     let ticket = (now.checked_sub(waited).unwrap_or(now), number);
     let attempt = async {
-        let (reply, order) = oneshot::channel();
-        events.send(Event::Wish(ticket, tried, reply)).await.ok()?;
-        let order = tokio::select! {
+        let (reply, assignment) = oneshot::channel();
+        events.send(Event::MatchRequest(ticket, tried, reply)).await.ok()?;
+        let assignment = tokio::select! {
             biased;
             _end = player.receive::<Report>() => return None,
-            order = order => order.ok()?,
+            assignment = assignment => assignment.ok()?,
         };
-        player.send(order).await;
+        player.send(assignment).await;
         loop {
             let report: Report = timeout(REPORT_TIMEOUT, player.receive()).await.ok()??;
             if report != Report::Created {

@@ -18,7 +18,7 @@ use quorate_base::ordered::OrdSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
-use self::protocol::{Conversation, Order, Report, Wish};
+use self::protocol::{Assignment, Conversation, MatchRequest, Report};
 use super::creation;
 use super::kind::Kind;
 use super::queues::RawSeat;
@@ -112,15 +112,15 @@ async fn find_new_place(
     while Instant::now() < deadline
         && let Ok(answer) = timeout_at(deadline, ask(kind, filter, began, &tried)).await
     {
-        let (order, mut matchmaker) = answer?;
-        let id = match order {
-            Order::Join(id) => id,
-            Order::Create(id) => {
+        let (assignment, mut matchmaker) = answer?;
+        let id = match assignment {
+            Assignment::Join(id) => id,
+            Assignment::Create(id) => {
                 creation::create(kind, &id, create()?, Some(filter.to_owned())).await?;
                 matchmaker.send(Report::Created).await;
                 id
             }
-            Order::Fail(reason) => {
+            Assignment::Fail(reason) => {
                 fault = format!("; a matchmaker has failed: {reason}");
                 sleep(RETRY_MAX).await;
                 continue;
@@ -158,19 +158,19 @@ async fn find_new_place(
     Err(Error::new(ErrorKind::Unavailable, text))
 }
 
-/// Waits for an order, from one matchmaker after another.
+/// Waits for an assignment, from one matchmaker after another.
 async fn ask(
     kind: &Kind,
     filter: &str,
     began: Instant,
     tried: &OrdSet<String>,
-) -> Result<(Order, Conversation)> {
+) -> Result<(Assignment, Conversation)> {
     let mut delay = RETRY_MIN;
     loop {
         if let Some(mut matchmaker) = matchmaker::connect(kind, filter).await? {
-            matchmaker.send(Wish { waited: began.elapsed(), tried: tried.clone() }).await;
-            if let Some(order) = matchmaker.receive().await {
-                return Ok((order, matchmaker));
+            matchmaker.send(MatchRequest { waited: began.elapsed(), tried: tried.clone() }).await;
+            if let Some(assignment) = matchmaker.receive().await {
+                return Ok((assignment, matchmaker));
             }
         }
         sleep(delay).await;

@@ -1,10 +1,10 @@
 //! The messages between a process that seeks a room for a player and the matchmaker.
 //!
-//! Each attempt has its own stream. The process states its wish, is ordered to join or create a
+//! Each attempt has its own stream. The process sends its request, is told to join or create a
 //! room, and reports the result:
 //!
 //! ```text
-//! Wish ─►   ◄─ Order   [Report::Created ─►]   Report ─►
+//! MatchRequest ─►   ◄─ Assignment   [Report::Created ─►]   Report ─►
 //! ```
 //!
 //! Each message is a line of JSON, so that later releases can add fields.
@@ -21,14 +21,14 @@ const LINE_LEN_MAX: u64 = 1024 * 1024;
 const BUFFER_LEN: usize = 128;
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Wish {
+pub(super) struct MatchRequest {
     /// The age of the call, by which a player keeps the position in the queue.
     pub(super) waited: Duration,
     pub(super) tried: OrdSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Order {
+pub(super) enum Assignment {
     Join(String),
     /// Only the caller can make the state of a new room. It then joins that room.
     Create(String),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::time::Instant;
 
-use super::protocol::{Order, Report};
+use super::protocol::{Assignment, Report};
 
 /// How long a player is held back for a gap that the join of another may leave.
 const HOLD_BACK_MAX: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ struct Locking {
 
 #[derive(Default)]
 pub(super) struct Plan {
-    pub(super) orders: Vec<(Ticket, Order)>,
+    pub(super) assignments: Vec<(Ticket, Assignment)>,
     /// Whether a creation waits for the creation lock.
     pub(super) wants_creation_lock: bool,
 }
@@ -154,7 +154,7 @@ impl Queue {
                 Filling { creator: Some(ticket), needs_creation_lock, ..Filling::new(0, now) };
             self.rooms.insert(id.clone(), room);
             self.send(ticket, &id, 0, now);
-            plan.orders.push((ticket, Order::Create(id)));
+            plan.assignments.push((ticket, Assignment::Create(id)));
         }
         plan
     }
@@ -205,7 +205,7 @@ impl Queue {
         let tickets: Vec<_> = players.map(|(ticket, _)| *ticket).take(free).collect();
         for ticket in tickets {
             self.send(ticket, id, taken, now);
-            plan.orders.push((ticket, Order::Join(id.to_owned())));
+            plan.assignments.push((ticket, Assignment::Join(id.to_owned())));
         }
     }
 

@@ -86,11 +86,11 @@ fn is_deploy(view: &View, voters: &[NodeId], machines: usize) -> bool {
     let has_copy = |peer: &Peer| peer.copies().any(|it| it.node == peer.node);
     let listed = || view.peers().filter(|it| view.dns.listed.contains(&it.placement.address.ip()));
     // A worker may outlast many deploys.
-    let witnesses: Vec<_> = listed().filter(|it| has_copy(it) && it.report.may_vote).collect();
+    let reporters: Vec<_> = listed().filter(|it| has_copy(it) && it.report.may_vote).collect();
     let all_say = |voter: &NodeId, test: fn(&Arrival) -> bool| {
         let says =
             |peer: &&Peer| peer.report.arrivals.iter().any(|it| it.node == *voter && test(it));
-        !witnesses.is_empty() && witnesses.iter().all(says)
+        !reporters.is_empty() && reporters.iter().all(says)
     };
     let is_older = |voter: &NodeId| all_say(voter, |it| it.seniority == Seniority::Older);
     let is_newer = |voter: &NodeId| all_say(voter, |it| it.seniority == Seniority::Newer);

@@ -28,7 +28,7 @@ fn trusting(mut view: View) -> View {
 }
 
 /// Returns survivor `number` of the voters 1 to 3, which has lately met 2 and 3 like this.
-fn witness(number: u8, met: &[Seniority], is_other_deployment: bool) -> Peer {
+fn reporter(number: u8, met: &[Seniority], is_other_deployment: bool) -> Peer {
     let mut peer = survivor(number, 20 - u64::from(number), &[1, 2, 3]);
     for (other, &seniority) in [2, 3].into_iter().zip(met) {
         peer.report.arrivals.push(Arrival {
@@ -127,21 +127,21 @@ fn only_one_of_two_voters_takes_a_lease_before_it_has_lapsed() {
 #[test]
 fn one_of_three_waits_in_whichever_order_they_have_started() {
     for met in [&[][..], &[Equal; 2], &[Older; 2], &[Newer; 2], &[Older, Newer]] {
-        assert!(!minority_continues(&[witness(1, met, false)]), "{met:?}");
+        assert!(!minority_continues(&[reporter(1, met, false)]), "{met:?}");
     }
 }
 
 #[test]
 fn either_side_of_a_named_deploy_continues_whatever_its_size() {
     for met in [[Older; 2], [Older, Equal], [Older, Newer], [Newer; 2]] {
-        assert!(minority_continues(&[witness(1, &met, true)]), "{met:?}");
+        assert!(minority_continues(&[reporter(1, &met, true)]), "{met:?}");
     }
-    assert!(!minority_continues(&[witness(1, &[Older; 2], true), witness(4, &[], true)]));
+    assert!(!minority_continues(&[reporter(1, &[Older; 2], true), reporter(4, &[], true)]));
 }
 
 #[test]
 fn either_side_of_an_unnamed_deploy_continues_if_it_is_no_smaller() {
-    let pair = |one, other| [witness(1, &[one; 2], false), witness(4, &[other; 2], false)];
+    let pair = |one, other| [reporter(1, &[one; 2], false), reporter(4, &[other; 2], false)];
     assert!(minority_continues(&pair(Older, Older)) && minority_continues(&pair(Newer, Newer)));
     assert!(!minority_continues(&pair(Equal, Equal)) && !minority_continues(&pair(Newer, Older)));
     assert_eq!(removal(&with_dns(&pair(Older, Older), &[1], &[2, 3])), None, "one is not listed");
@@ -150,16 +150,16 @@ fn either_side_of_an_unnamed_deploy_continues_if_it_is_no_smaller() {
 #[test]
 fn neither_an_empty_node_nor_a_second_process_makes_one_of_three_a_deploy() {
     for met in [[Older; 2], [Newer; 2]] {
-        assert!(!minority_continues(&[witness(1, &met, false), peer(4, &[])]));
-        assert!(!minority_continues(&[witness(1, &met, false), witness(11, &met, false)]));
+        assert!(!minority_continues(&[reporter(1, &met, false), peer(4, &[])]));
+        assert!(!minority_continues(&[reporter(1, &met, false), reporter(11, &met, false)]));
     }
 }
 
 #[test]
 fn a_worker_does_not_keep_a_deploy_waiting() {
-    let mut worker = witness(4, &[], true);
+    let mut worker = reporter(4, &[], true);
     worker.report.may_vote = false;
-    assert!(minority_continues(&[witness(1, &[Older; 2], true), worker]));
+    assert!(minority_continues(&[reporter(1, &[Older; 2], true), worker]));
 }
 
 #[test]
