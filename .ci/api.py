@@ -33,7 +33,10 @@ def reveal(crate):
 def renumber(value, new_id, new_crate_id, key=None):
     """Returns a copy of a part of rustdoc's JSON with other ids of items and crates."""
     if isinstance(value, dict):
-        return {name: renumber(inner, new_id, new_crate_id, "id" if key == "links" else name) for name, inner in value.items()}
+        return {
+            name: renumber(inner, new_id, new_crate_id, "id" if key == "links" else name)
+            for name, inner in value.items()
+        }
     if isinstance(value, list):
         return [renumber(inner, new_id, new_crate_id, key) for inner in value]
     if value is not None and key == "crate_id":
