@@ -68,6 +68,7 @@ impl Inbox {
         self.change(|pending| pending.is_all = true);
     }
 
+    #[inline]
     pub fn take(&self) -> Option<Invalidations> {
         if !self.is_filled.load(Ordering::Acquire) {
             return None;

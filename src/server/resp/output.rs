@@ -165,6 +165,7 @@ impl Part {
 
 /// Frees an empty buffer that has grown large. Uses `try_reclaim`, because `capacity` does not
 /// count the consumed part of the allocation.
+#[inline]
 pub(super) fn free_if_large(buffer: &mut BytesMut) {
     if buffer.try_reclaim(IDLE_BUFFER_MAX.saturating_add(1)) {
         *buffer = BytesMut::new();

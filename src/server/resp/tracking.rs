@@ -190,6 +190,9 @@ impl Connection {
         let redirected = self.handle.invalidations.take();
         let redirected =
             redirected.filter(|_| self.version == Version::Resp3 || self.pubsub.is_active());
+        if direct.is_none() && redirected.is_none() {
+            return false;
+        }
         let mut invalidated_all = false;
         for Invalidations { keys, is_all, .. } in direct.into_iter().chain(redirected) {
             let keys = Vec::from_iter(keys);
