@@ -79,7 +79,8 @@ test("a server that throws while its node waits for a cluster exits", COLYSEUS, 
   let errors = "";
   server.stderr.on("data", (data) => (errors += data));
   assert.deepEqual(await once(server, "close", { signal: AbortSignal.timeout(60_000) }), [1, null]);
-  assert.match(errors, /a bug[^]*has left its cluster/);
+  assert.match(errors, /a bug/);
+  assert.doesNotMatch(errors, /TRYAGAIN/, "no call of the shutdown waits for its timeout");
 });
 
 test("keepPublicAddress keeps it for movable rooms", COLYSEUS, async (t) => {
