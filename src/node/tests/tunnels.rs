@@ -68,7 +68,10 @@ async fn a_reader_that_stalls_holds_up_only_its_own_writer() {
 #[tokio::test(start_paused = true)]
 async fn failures_report_their_cause_and_the_link_reconnects() {
     let network = MemoryNetwork::new(1);
-    let [a, b, _c] = three_nodes(&network).await;
+    let mut nodes = three_nodes(&network).await;
+    // The session of a leader would end only after an election, and so perhaps after the dial.
+    nodes.sort_by_key(|node| node.consensus().status().role != quorate_cluster::Role::Leader);
+    let [a, b, _c] = nodes;
     echo(&b);
     assert!(matches!(b.listen(b"echo"), Err(Error::Refused(_))));
     assert!(matches!(b.listen(&[0; 256]), Err(Error::Refused(text)) if text.contains("255")));
@@ -78,7 +81,7 @@ async fn failures_report_their_cause_and_the_link_reconnects() {
 
     let mut stream = a.connect(b.id(), b"echo").await.unwrap();
     let mut events = b.events();
-    network.isolate(address(2));
+    network.isolate(b.address());
     let broken = timeout(TEST_TIMEOUT, stream.read_u8()).await.unwrap().unwrap_err();
     assert_eq!(broken.kind(), ErrorKind::ConnectionReset);
     let result = timeout(TEST_TIMEOUT, a.connect(b.id(), b"echo")).await.unwrap();
