@@ -8,7 +8,7 @@ use quorate_net::tunnel::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::{TEST_TIMEOUT, address, exec, three_nodes};
+use super::{TEST_TIMEOUT, exec, three_nodes};
 use crate::node::*;
 
 fn echo(node: &Node) {
