@@ -36,7 +36,7 @@ pub(super) fn begin(disk: &dyn Disk) -> Result<(), Error> {
     finish(disk)
 }
 
-/// Completes an interrupted [`begin`], if there was one.
+/// Completes an interrupted `begin`, if there was one.
 pub fn finish(disk: &dyn Disk) -> Result<(), Error> {
     let names = disk.list().map_err(Error::io(disk.place(""), "list the folder"))?;
     if !names.iter().any(|it| it == MARKER) {

@@ -102,7 +102,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Validates `request` and queues it for the engine. `Ok` does not mean that the engine has
-    /// accepted it: [`Self::failed`] reports a rejection.
+    /// accepted it: `Self::failed` reports a rejection.
     pub async fn append(&mut self, mut request: AppendEntriesRequest<Types>) -> Result<(), String> {
         if request.vote.leader_id.node_id == self.shared.node {
             return Err("it has no newer leader than this node was".to_owned());

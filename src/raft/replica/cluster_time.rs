@@ -9,7 +9,7 @@
 //! acts on a difference.
 //!
 //! Unless a later timestamp arrives, the estimate follows the monotonic clock, corrected by at most
-//! one part in [`SLEW`]. A delayed entry never resets it to that entry's timestamp.
+//! one part in `SLEW`. A delayed entry never resets it to that entry's timestamp.
 
 use std::time::Duration;
 

@@ -78,7 +78,7 @@ impl Drop for CopyGuard {
     }
 }
 
-/// Makes this node ask the leader for a copy, until [`KEEP_FOR`] after it is dropped. Unlike a
+/// Makes this node ask the leader for a copy, until `KEEP_FOR` after it is dropped. Unlike a
 /// [`CopyGuard`], it does not mean that the node has one.
 #[derive(Debug)]
 pub struct CopyWish(Arc<Holds>);

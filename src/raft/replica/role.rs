@@ -95,19 +95,19 @@ impl RoleState {
         *self.current.read()
     }
 
-    /// Watches [`LocalRole::is_light`].
+    /// Watches `LocalRole::is_light`.
     pub fn watch_light(&self) -> watch::Receiver<bool> {
         self.light.subscribe()
     }
 
-    /// Watches [`LocalRole::is_following`].
+    /// Watches `LocalRole::is_following`.
     pub fn watch_following(&self) -> watch::Receiver<bool> {
         self.following.subscribe()
     }
 
     /// Makes the transition for `event`, and logs it.
     ///
-    /// If that changes [`LocalRole::is_light`], the caller must have locked `State::mirror`, and no
+    /// If that changes `LocalRole::is_light`, the caller must have locked `State::mirror`, and no
     /// entry may be in the middle of being applied. Otherwise a pending call could be completed by
     /// both the gateway and the copy, or by neither.
     pub fn apply(&self, event: RoleEvent) {

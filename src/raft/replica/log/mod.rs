@@ -315,7 +315,7 @@ impl LogStore {
         self.0.memory.lock().first_level
     }
 
-    /// Sets [`Self::first_level`]. It becomes durable with the next entry or vote.
+    /// Sets `Self::first_level`. It becomes durable with the next entry or vote.
     pub fn set_first_level(&self, level: Option<Level>) {
         let mut memory = self.0.memory.lock();
         if level.is_some() || memory.first_level.is_some() {

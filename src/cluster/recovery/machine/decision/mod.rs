@@ -124,7 +124,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
     serving.map_or(Verdict::Bootstrap, |cluster| Verdict::Join(cluster.history()))
 }
 
-/// Applies [`decide`] to the first process of a cluster that exists only on this machine. Returns
+/// Applies `decide` to the first process of a cluster that exists only on this machine. Returns
 /// the copy to continue from, `None` for an empty start, or the reason not to start.
 ///
 /// `records` are all that the earlier processes have left. The caller must hold the machine's
