@@ -101,6 +101,7 @@ use quorate_raft::replica::state::State;
 #[doc(hidden)]
 pub use quorate_raft::replica::state::Vacancies;
 pub use quorate_raft::replica::store::Store;
+#[doc(hidden)]
 pub use quorate_raft::replica::test_hook;
 /// The earlier name of [`test_hook`].
 pub use quorate_raft::replica::test_hook as witness;

@@ -9,7 +9,6 @@ use std::fmt::Write as _;
 use quorate_base::ordered::{OrdMap, OrdSet};
 
 /// The hash of listings by room id. Source: `@colyseus/redis-driver` 0.14 to 0.18.
-#[doc(hidden)]
 pub const ROOMS_KEY: &str = "roomcaches";
 /// The hashes that Colyseus has while a game runs. Whatever precedes such a name is a key prefix.
 const KEYS_OF_COLYSEUS: [&str; 2] = [ROOMS_KEY, "roomcount"];
