@@ -40,6 +40,6 @@ jobs:
       - run: npm --prefix bindings/node run build:debug
       - run: npm install --no-audit --no-fund
         working-directory: bindings/node/examples/colyseus
-      - run: node cluster-tests/compat/game/smoke.mjs target/debug/quorate
+      - run: node cluster-tests/walkthroughs/game/smoke.mjs target/debug/quorate
       - run: node bindings/node/scripts/pack.mjs bindings/node/*.node
         shell: bash

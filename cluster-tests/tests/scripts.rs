@@ -1,4 +1,4 @@
-//! Runs every script of `cluster-tests/compat/scripts` on every target, one test for each script and
+//! Runs every script of `cluster-tests/redis/scripts` on every target, one test for each script and
 //! target.
 //!
 //! Tests are named `target::script`. Name filters, `--exact` and `--list` work as in libtest.

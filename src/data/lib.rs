@@ -27,7 +27,7 @@
 //!
 //! | where is | place |
 //! |---|---|
-//! | what is HSET | words: `src/data/command/hashes/hash.rs`; effect: `src/data/keyspace/hashes/hash.rs`; tests: `cluster-tests/compat/scripts/hashes.txt` |
+//! | what is HSET | words: `src/data/command/hashes/hash.rs`; effect: `src/data/keyspace/hashes/hash.rs`; tests: `cluster-tests/redis/scripts/hashes.txt` |
 //! | HyperLogLog, GEO | Redis' bytes: `src/data/keyspace/strings/sketch.rs`; positions as scores: `src/data/command/sorted_sets/geohash.rs`; a search: `src/data/keyspace/sorted_sets/geo_search.rs` |
 //! | the list of all commands | `src/data/command/table.rs` |
 //! | an error text that Redis clients know | `src/data/command/reply.rs` |

@@ -1,5 +1,5 @@
 // Counts that stay out of the log: those of clients in listings, and those of players in Colyseus' statistics.
-// `cluster-tests/compat/colyseus/counts.mjs` has the readers that need Colyseus.
+// `cluster-tests/games/colyseus/counts.mjs` has the readers that need Colyseus.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";

@@ -7,7 +7,7 @@ import { renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { Bucket } from "../../../cluster-tests/compat/colyseus/bucket.mjs";
+import { Bucket } from "../../../cluster-tests/rig/bucket.mjs";
 import { IS_LIGHT, Member, NO_TEST, place, until } from "./cluster.mjs";
 
 const program = fileURLToPath(new URL("colyseus/treasury.mjs", import.meta.url));

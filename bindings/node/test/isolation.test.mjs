@@ -1,5 +1,5 @@
 // Processes that must not share a cluster by accident: tests beside a running game, and different projects.
-// `cluster-tests/compat/package` covers runners other than `node:test`.
+// `cluster-tests/walkthroughs/package` covers runners other than `node:test`.
 // Invariant: no program here knows that this test has started it.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";

@@ -1,4 +1,4 @@
-// The parts that bound the work of a busy process, without a cluster. `cluster-tests/compat/colyseus/overload.mjs` overloads a whole fleet.
+// The parts that bound the work of a busy process, without a cluster. `cluster-tests/games/colyseus/overload.mjs` overloads a whole fleet.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";

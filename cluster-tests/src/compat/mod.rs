@@ -1,7 +1,7 @@
 //! `compat NAME`: tests quorate with clients and programs written for Redis.
 //!
 //! `cargo test` runs the suites in this module. Suites that need Node.js or Python are in
-//! `cluster-tests/compat/`. Where possible, a suite also runs on redis-server, which validates it.
+//! the folders `redis`, `games`, `hosting` and `walkthroughs`. Where possible, a suite also runs on redis-server, which validates it.
 
 pub mod driver;
 pub mod light;

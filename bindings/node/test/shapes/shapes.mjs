@@ -1,5 +1,5 @@
 // Rooms in the shapes of real games are moved within one process, by `testMove` beside `@colyseus/testing`: `node shapes.mjs [part of a name]`.
-// `cluster-tests/compat/colyseus/deploys.mjs` has what needs several processes.
+// `cluster-tests/games/colyseus/deploys.mjs` has what needs several processes.
 // Invariant: no room here has a hook for its saves, unless that is its point.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";

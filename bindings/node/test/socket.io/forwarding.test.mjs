@@ -1,4 +1,4 @@
-// `attach`: clients whose requests go to any process. Real balancers are in `cluster-tests/compat/socketio`.
+// `attach`: clients whose requests go to any process. Real balancers are in `cluster-tests/games/socketio`.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { until } from "../cluster.mjs";

@@ -122,5 +122,5 @@ pub fn load(path: &Path) -> Outcome<Script> {
 /// The folder of the scripts in this repository.
 #[must_use]
 pub fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/scripts")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("redis/scripts")
 }

@@ -1,6 +1,6 @@
 //! Round trips of values and their deadlines through Redis' format.
 //!
-//! `rdb` tests the bytes, and `cluster-tests/compat/scripts/dump.txt` the replies.
+//! `rdb` tests the bytes, and `cluster-tests/redis/scripts/dump.txt` the replies.
 
 use bytes::Bytes;
 

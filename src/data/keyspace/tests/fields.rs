@@ -1,6 +1,6 @@
 //! Tests of hash field expiry: both clocks, mass expiry, bound fields and snapshots.
 //!
-//! The replies are in `cluster-tests/compat/scripts/field-expiry.txt`, and random histories in
+//! The replies are in `cluster-tests/redis/scripts/field-expiry.txt`, and random histories in
 //! `property.rs`.
 
 use quorate_base::codec;

@@ -1,6 +1,6 @@
 //! Tests of HyperLogLog, GEO, Redis 8 and Valkey 9 commands: bad input, limits, levels, `WATCH`.
 //!
-//! `cluster-tests/compat/scripts` and `cluster-tests/compat/exact.py` compare the replies with Redis.
+//! `cluster-tests/redis/scripts` and `cluster-tests/redis/exact.py` compare the replies with Redis.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,7 +1,7 @@
 //! Tests of sorted sets with owners, and of popped members that are not confirmed yet.
 //!
 //! Random histories are in `bound_model.rs` and `property.rs`, and replies in
-//! `cluster-tests/compat/scripts`.
+//! `cluster-tests/redis/scripts`.
 
 use quorate_base::codec;
 use quorate_base::ids::{SessionId, WaitId};

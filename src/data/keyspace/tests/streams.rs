@@ -1,6 +1,6 @@
 //! Stream tests: block storage against a model, and the effect of sessions, snapshots and clocks.
 //!
-//! Replies are tested in `cluster-tests/compat/scripts`.
+//! Replies are tested in `cluster-tests/redis/scripts`.
 
 use std::sync::Arc;
 

@@ -7,5 +7,5 @@ if [[ ${1-} == record ]]; then
 fi
 (($# <= 1)) || usage "[FOLDER | record [FILE.gif]]"
 use_addon
-install_node "$target/demo" "$here"/compat/{demo/package.json,demo/*.mjs,page/browser.mjs}
+install_node "$target/demo" "$here"/walkthroughs/demo/{package.json,*.mjs} "$here/rig/browser.mjs"
 exec timeout 400 node "$target/demo/$script.mjs" "$root/bindings/node/examples/colyseus/demo.mjs" "$@"

@@ -23,8 +23,8 @@ kill_under() { # kill_under <server> <mode> <name> <command...>: one fresh set o
   shift 3
   case $server-$mode in
     quorate-sentinel) with=("$tools" with --) ;;
-    quorate-cluster) with=("$tools" with --config "$here/compat/clients/cluster.toml" --) ;;
-    redis-*) with=(env PYTHONPATH="$root/benches/compare" python3 -B "$here/compat/clients/redis-ha.py" "$mode") ;;
+    quorate-cluster) with=("$tools" with --config "$here/redis/clients/cluster.toml" --) ;;
+    redis-*) with=(env PYTHONPATH="$root/benches/compare" python3 -B "$here/redis/clients/redis-ha.py" "$mode") ;;
   esac
   if output=$(timeout 100 "${with[@]}" "$@" 2>&1); then
     passed=$((passed + 1))
@@ -44,7 +44,7 @@ for ((round = 1; round <= rounds; round++)); do
       # node-redis 5 learns of other nodes in a cluster by MOVED alone, which no node sends: see docs/redis/clients.md.
       if [[ $name == redis5 && $mode == cluster ]]; then continue; fi
       command=(node failover.mjs "$name" "$mode")
-      [[ $name == redis-py8 ]] && command=(env PYTHONPATH="$cache/py8" python3 "$here/compat/clients/failover.py" "$mode")
+      [[ $name == redis-py8 ]] && command=(env PYTHONPATH="$cache/py8" python3 "$here/redis/clients/failover.py" "$mode")
       for server in "${servers[@]}"; do kill_under "$server" "$mode" "$name" "${command[@]}"; done
     done
   done

@@ -106,7 +106,7 @@ rust_game() {
   cargo test
   cargo build
   cargo clippy --all-targets -- -D warnings
-  install_node "$target/game" "$here"/compat/{page/package.json,page/browser.mjs,game/play.mjs}
+  install_node "$target/game" "$here"/walkthroughs/{page/package.json,game/play.mjs} "$here/rig/browser.mjs"
   timeout 300 node "$target/game/play.mjs" "$target/debug/four-in-a-row"
 }
 

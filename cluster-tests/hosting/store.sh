@@ -13,4 +13,4 @@ if ! command -v "$program" >/dev/null; then
   [[ -n $package ]] && command -v micromamba >/dev/null || { echo "left out: $1, because $program is not installed"; exit; }
   micromamba create --quiet --yes --prefix "$target/$package" --channel conda-forge "$package" || exit 1
 fi
-exec unshare --map-root-user --net python3 -B "$here/compat/store.py" "$@"
+exec unshare --map-root-user --net python3 -B "$here/hosting/store.py" "$@"

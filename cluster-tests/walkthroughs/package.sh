@@ -2,7 +2,7 @@
 # Owns: packing, and installing under target/package. Does not own: the checks (`package/`). Invariant: what cannot be installed fails.
 (($#)) || set -- tools template tutorial
 for check in "$@"; do
-  [[ -f $here/compat/package/$check.test.mjs ]] || usage "[tools|template|tutorial]..."
+  [[ -f $here/walkthroughs/package/$check.test.mjs ]] || usage "[tools|template|tutorial]..."
 done
 
 unset NAPI_RS_NATIVE_LIBRARY_PATH
@@ -10,10 +10,10 @@ unset NAPI_RS_NATIVE_LIBRARY_PATH
 QUORATE_TEST_TARBALL=$(echo "$root"/bindings/node/npm/quorate-[0-9]*.tgz)
 export QUORATE_TEST_TARBALL
 
-install_node "$target/package" "$here/compat/package/packages.json" "$here/compat/package/template/tsconfig.json"
-cd "$target/package" && rm -rf src test node_modules/quorate && cp -r "$here"/compat/package/template/{src,test} . || exit 1
+install_node "$target/package" "$here/walkthroughs/package/packages.json" "$here/walkthroughs/package/template/tsconfig.json"
+cd "$target/package" && rm -rf src test node_modules/quorate && cp -r "$here"/walkthroughs/package/template/{src,test} . || exit 1
 mkdir node_modules/quorate && tar -xzf "$QUORATE_TEST_TARBALL" -C node_modules/quorate --strip-components 1 || exit 1
 for check in "$@"; do
-  if timeout 600 node --test-reporter=spec "$here/compat/package/$check.test.mjs"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi
+  if timeout 600 node --test-reporter=spec "$here/walkthroughs/package/$check.test.mjs"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi
 done
 conclude

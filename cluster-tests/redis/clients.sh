@@ -34,10 +34,10 @@ check "ioredis 6" node ioredis.mjs ioredis6
 check "node-redis 4" node node-redis.mjs redis4
 check "node-redis 5" node node-redis.mjs redis5
 check "node-redis 6" node node-redis.mjs redis6
-check "redis-py 5" env PYTHONPATH="$cache/py5" python3 "$here/compat/clients/redis-py.py"
-check "redis-py 8" env PYTHONPATH="$cache/py8" python3 "$here/compat/clients/redis-py.py"
+check "redis-py 5" env PYTHONPATH="$cache/py5" python3 "$here/redis/clients/redis-py.py"
+check "redis-py 8" env PYTHONPATH="$cache/py8" python3 "$here/redis/clients/redis-py.py"
 check "redis-rs 1" "${QUORATE_TEST_TOOLS:?}/redis-rs-client"
-check "redis-cli" "$here/compat/clients/redis-cli.sh"
+check "redis-cli" "$here/redis/clients/redis-cli.sh"
 check "socket.io redis-adapter, plain" node socketio.mjs plain
 check "socket.io redis-adapter, sharded" node socketio.mjs sharded
 conclude

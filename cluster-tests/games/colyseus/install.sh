@@ -3,13 +3,13 @@
 
 # install_colyseus LINE, such as 0.18, or CORE+TRANSPORT with two exact versions: makes its folder the current one.
 install_colyseus() {
-  local here=$root/cluster-tests/compat/colyseus cache=$target/colyseus/$1 list
+  local here=$root/cluster-tests/games/colyseus cache=$target/colyseus/$1 list
   list=$here/packages/${1:0:4}.json
   if [[ $1 == *+* ]]; then
     mkdir -p "$cache" && sed -E "s|(/core\": ).*|\1\"${1%+*}\",|; s|(/ws-transport\": ).*|\1\"${1#*+}\",|" "$list" >"$cache.json" || exit 1
     list=$cache.json
   fi
-  install_node "$cache" "$list" "$here"/*.mjs "$root"/cluster-tests/compat/{launch,page/browser}.mjs \
+  install_node "$cache" "$list" "$here"/*.mjs "$root"/cluster-tests/rig/*.mjs \
     "$root"/bindings/node/test/shapes/*.mjs "$root"/benches/play/*.mjs "$root"/benches/matchmaking/*
   cd "$cache" || exit 1
   # A copy, so that `quorate/colyseus` finds the Colyseus of this folder. QUORATE_TEST_SOURCE names another folder to copy.

@@ -1,9 +1,9 @@
 # Runs programs that deployments have on their Redis, with default options: on a redis-server, on one node, and on three nodes whose
 # leader is killed. Prints a table, and for each failure the first reply that redis-server does not give.
 # Takes `--on redis|one|three`, and words that choose programs. Invariant: a program that cannot be installed or started fails.
-install_node "$target/programs" "$here/compat/programs/package.json" "$here"/compat/programs/*.{mjs,py,php} "$here/compat/clients/nodes.mjs"
+install_node "$target/programs" "$here/redis/programs/package.json" "$here"/redis/programs/*.{mjs,py,php} "$here/redis/clients/nodes.mjs"
 cd "$target/programs" || exit 1
-list=$here/compat/programs/requirements.txt
+list=$here/redis/programs/requirements.txt
 if ! cmp -s "$list" python/installed.txt; then
   python3 -m venv --clear python && python/bin/pip install --quiet --disable-pip-version-check -r "$list" || exit 1
   cp "$list" python/installed.txt

@@ -14,7 +14,7 @@ while (($#)); do
   shift
 done
 ((${#plays[@]})) || plays=(files faults move)
-install_node "$target/migration" "$here/compat/migration/package.json" "$here"/compat/{launch,migration/*}.mjs "$here"/compat/colyseus/{game,harness,place}.mjs
+install_node "$target/migration" "$here/redis/migration/package.json" "$here"/{rig/launch,redis/migration/*}.mjs "$here"/games/colyseus/{game,harness,place}.mjs
 cd "$target/migration" || exit 1
 code=0
 for play in "${plays[@]}"; do

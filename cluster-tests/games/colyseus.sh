@@ -39,7 +39,7 @@ done
 
 [[ ${words[*]} == port ]] || command -v redis-server >/dev/null || { echo "redis-server is not installed" >&2; exit 1; }
 [[ $place == redis || ${words[*]} == port ]] || use_addon
-source "$here/compat/colyseus/install.sh"
+source "$here/games/colyseus/install.sh"
 
 run() { # run <line> <seconds> <file> [word...]: in its folder, on the Node.js that Colyseus asks for
   local line=$1 seconds=$2 file=$3 output code
@@ -70,7 +70,7 @@ for word in "${words[@]}"; do
     port)
       [[ $place == redis ]] && wrapper=("$tools" with --redis --) || wrapper=("$tools" with --)
       run 0.18 300 test.mjs
-      wrapper=("$tools" with --config "$here/compat/colyseus/bind.toml" --)
+      wrapper=("$tools" with --config "$here/games/colyseus/bind.toml" --)
       [[ $place == redis ]] || run 0.18 300 crash.mjs
       ;;
     counts) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.1[56]* ]] || run "$line" 300 counts.mjs; done ;;

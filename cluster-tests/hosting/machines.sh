@@ -20,7 +20,7 @@ export PATH=$PATH:/usr/sbin:/sbin
 "${apart[@]}" sh -c 'ip link add type veth && nft add table ip cut' || { echo "left out: the fleet, which needs namespaces, ip and nft"; exit 0; }
 
 use_addon
-source "$here/compat/colyseus/install.sh"
+source "$here/games/colyseus/install.sh"
 install_colyseus 0.18
 runs=() code=0
 for mode in "${modes[@]}"; do

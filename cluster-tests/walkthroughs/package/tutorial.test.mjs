@@ -8,7 +8,7 @@ import { dirname, join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { freePort } from "../launch.mjs";
+import { freePort } from "../../rig/launch.mjs";
 
 const [port, http] = [await freePort(), await freePort()];
 const page = readFileSync(new URL("../../../docs/guides/tutorial.md", import.meta.url), "utf8")

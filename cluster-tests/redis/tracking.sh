@@ -16,6 +16,6 @@ check() { # check <name> <command...>: on a cluster of its own
 }
 check "node-redis 5" node tracking.mjs redis5
 check "node-redis 6" node tracking.mjs redis6
-check "redis-py 5" env PYTHONPATH="$cache/py5" python3 "$here/compat/clients/tracking.py"
-check "redis-py 8" env PYTHONPATH="$cache/py8" python3 "$here/compat/clients/tracking.py"
+check "redis-py 5" env PYTHONPATH="$cache/py5" python3 "$here/redis/clients/tracking.py"
+check "redis-py 8" env PYTHONPATH="$cache/py8" python3 "$here/redis/clients/tracking.py"
 conclude

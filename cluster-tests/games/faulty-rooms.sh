@@ -3,12 +3,12 @@
 # and --jobs plays several at a time. It uses the packages, the balancer and the players of the twin test.
 
 packages=$target/twin/packages
-install_node "$packages" "$here/compat/twin/package.json" "$here/compat/twin/package.json"
+install_node "$packages" "$here/games/twin/package.json" "$here/games/twin/package.json"
 copies=$(mktemp -d "$packages/run.XXXXXX") || exit 1
 trap 'rm -rf "$copies"' EXIT
 mkdir -p "$copies/node_modules/quorate" &&
   cp -r "$root"/bindings/node/{package.json,*.?js,bin,lib} "$copies/node_modules/quorate/" &&
-  cp -r "$here"/compat/{twin,faulty-rooms} "$copies/" && cp "$addon" "$copies/quorate.node" || exit 1
+  cp -r "$here"/games/{twin,faulty-rooms} "$copies/" && cp "$addon" "$copies/quorate.node" || exit 1
 
 ulimit -c 0
 NAPI_RS_NATIVE_LIBRARY_PATH=$copies/quorate.node FAULTY_ROOMS_LOGS=$target/faulty-rooms \

@@ -29,10 +29,10 @@ fi
 
 install() { # install <line>: makes its folder the current one
   local place=$target/socketio/$1 tarball name
-  install_node "$place" "$root/cluster-tests/compat/socketio/$1.json" "$root"/bindings/node/test/{cluster,member}.mjs \
-    "$root"/cluster-tests/compat/{socketio/*,page/browser}.mjs
+  install_node "$place" "$root/cluster-tests/games/socketio/$1.json" "$root"/bindings/node/test/{cluster,member}.mjs \
+    "$root"/cluster-tests/{games/socketio/*,rig/browser}.mjs
   cd "$place" && rm -rf socket.io compare node_modules/quorate* &&
-    cp -r "$root/bindings/node/test/socket.io" "$root/cluster-tests/compat/socketio/compare" . || exit 1
+    cp -r "$root/bindings/node/test/socket.io" "$root/cluster-tests/games/socketio/compare" . || exit 1
   if [[ $is_unpacked ]]; then
     mkdir node_modules/quorate && cp -r "$root"/bindings/node/{package.json,index.*,socket.io.*,lib} node_modules/quorate || exit 1
     return
