@@ -4,7 +4,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, Encoder, MapSchema, Schema, type } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { services } from "./place.mjs";
+import { services } from "../../cluster-tests/games/colyseus/place.mjs";
 
 const place = JSON.parse(process.argv[2]);
 const ENTITIES = 200;
@@ -166,7 +166,7 @@ class Table extends Room {
   }
 }
 
-const moving = place.cluster && (await import(`${process.env.QUORATE_TEST_ADDON}/colyseus`));
+const moving = place.cluster && (await import(`${process.env.QUORATE_TEST_PACKAGE}/colyseus`));
 const { presence, driver } = await services(place);
 const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver });
 const Game = { Arena, Calls, Crowd, Shooter, Table }[place.game];

@@ -12,10 +12,11 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:f
 import { loadavg, tmpdir } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import WebSocket from "ws";
-import { Bucket } from "./bucket.mjs";
-import { finish, start, step, until } from "./harness.mjs";
-import { start as startProgram, startRedis } from "./launch.mjs";
-import { BRIDGE_IP, Network } from "./machines.mjs";
+import { Bucket } from "../../cluster-tests/rig/bucket.mjs";
+import { finish, step, until } from "../../cluster-tests/rig/steps.mjs";
+import { start } from "../../cluster-tests/games/colyseus/harness.mjs";
+import { startServer, startRedis } from "../../cluster-tests/rig/launch.mjs";
+import { BRIDGE_IP, Network } from "../../cluster-tests/rig/machines.mjs";
 
 /**
  * `everyMs` is the time between two inputs of a player, and `answered` the share of inputs that get an answer. In `visits`,
@@ -194,9 +195,8 @@ function startProxy({ enter, ip }, processes) {
   const timeouts = ["connect", "client", "server"].map((name) => `  timeout ${name} 10m`);
   const file = `${folder}/haproxy-${ip}.cfg`;
   writeFileSync(file, ["global", "  maxconn 4000", "  nbthread 1", "defaults", ...timeouts, ...routes, ""].join("\n"));
-  return startProgram(
-    enter[0],
-    [...enter.slice(1), "haproxy", "-W", "-db", "-f", file],
+  return startServer(
+    [...enter, "haproxy", "-W", "-db", "-f", file],
     /New worker \((\d+)\)[^]*Loading success/,
   );
 }
@@ -228,7 +228,7 @@ async function startProcesses(type, side, redis) {
   const secret = randomBytes(32).toString("hex");
   const common = {
     ...process.env,
-    QUORATE_TEST_ADDON: side.package ?? "quorate",
+    QUORATE_TEST_PACKAGE: side.package ?? "quorate",
     ...(side.isApart && { QUORATE_URL: `quorate://${secret}@${machinesOf(side).map(({ ip }) => ip)}` }),
     ...(side.hasStore && { QUORATE_SECRET: secret, ...(await Bucket.start(BRIDGE_IP, 0)).env }),
   };
@@ -306,8 +306,8 @@ async function measure(game, side, rounds, ready) {
     throw error;
   } finally {
     await killAll(processes);
-    await Promise.all(proxies.map((proxy) => proxy.stop()));
-    await redis?.stop("SIGKILL");
+    await Promise.all(proxies.map((proxy) => proxy.terminate()));
+    await redis?.kill();
   }
 }
 
@@ -386,7 +386,7 @@ for (const machine of machines) {
   await machine.run(`ip link set lo mtu 1500; ip route replace default via ${BRIDGE_IP}`);
 }
 if (process.env.QUORATE_TEST_BEFORE) {
-  const copy = new URL(`node_modules/${BEFORE}`, import.meta.url);
+  const copy = `node_modules/${BEFORE}`;
   rmSync(copy, { recursive: true, force: true });
   cpSync(process.env.QUORATE_TEST_BEFORE, copy, { recursive: true, filter: (path) => !path.endsWith("/node_modules") });
 }

@@ -4,9 +4,9 @@
 import assert from "node:assert/strict";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { GAMES, printTable, Site, VARIANTS } from "./crashes-site.mjs";
-import { finish, step } from "./harness.mjs";
-import { median } from "./moving-fleet.mjs";
+import { GAMES, printTable, Site, VARIANTS } from "../../cluster-tests/games/colyseus/crashes-site.mjs";
+import { finish, step } from "../../cluster-tests/rig/steps.mjs";
+import { median } from "../../cluster-tests/games/colyseus/moving-fleet.mjs";
 
 /** The rooms that play at a time, in all phases. */
 const ROOMS = { cards: 18, arena: 3 };

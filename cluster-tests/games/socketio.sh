@@ -27,41 +27,28 @@ else
   (cd "$root/bindings/node" && npm run --silent pack -- "$addon" >/dev/null) || exit 1
 fi
 
-install() { # install <line>: makes its folder the current one
-  local place=$target/socketio/$1 tarball name
-  install_node "$place" "$root/cluster-tests/games/socketio/$1.json" "$root"/bindings/node/test/{cluster,member}.mjs \
-    "$root"/cluster-tests/{games/socketio/*,rig/browser}.mjs
-  cd "$place" && rm -rf socket.io compare node_modules/quorate* &&
-    cp -r "$root/bindings/node/test/socket.io" "$root/cluster-tests/games/socketio/compare" . || exit 1
-  if [[ $is_unpacked ]]; then
-    mkdir node_modules/quorate && cp -r "$root"/bindings/node/{package.json,index.*,socket.io.*,lib} node_modules/quorate || exit 1
-    return
-  fi
-  for tarball in "$root"/bindings/node/npm/*.tgz; do
-    name=$(basename "${tarball%-*}")
-    mkdir "node_modules/$name" && tar -xzf "$tarball" -C "node_modules/$name" --strip-components 1 || exit 1
-  done
-}
+tests=bindings/node/test/socket.io suite=cluster-tests/games/socketio
 
 # Compiles a program as ESM and as CommonJS, and runs both. It must end by itself.
 types() {
-  cp socket.io/typed.mts typed.mts && cp socket.io/typed.mts typed.cts &&
+  cp $tests/typed.mts typed.mts && cp $tests/typed.mts typed.cts &&
     npx tsc --strict --skipLibCheck --module nodenext --target es2022 --outDir typed typed.mts typed.cts &&
     timeout 60 node typed/typed.mjs && timeout 60 node typed/typed.cjs
 }
 
 for line in "${lines[@]}"; do
-  install "$line"
+  mirror "socketio/$line" "$suite/$line.json" $suite bindings/node/test
+  [[ $is_unpacked ]] || unpack_tarballs "$root"/bindings/node/npm/*.tgz
   for word in "${words[@]}"; do
     [[ $line == "${lines[0]}" || ! $word =~ kill|delay ]] || continue
     [[ $line == newest || $word != balancers ]] || continue
     echo "== Socket.IO $(node -p 'require("./node_modules/socket.io/package.json").version'): $word"
     case $word in
       types) types ;;
-      kill) timeout 600 node socket.io/kill.mjs ;;
-      compare) SOCKET_IO_LINE=$line node compare/main.mjs "$root/docs/reference/socket.io-adapter.md" "$@" ;;
-      balancers | delay) node "$word.mjs" "$@" ;;
-      *) timeout 600 node --test-reporter=spec "socket.io/$word.test.mjs" ;;
+      kill) timeout 600 node $tests/kill.mjs ;;
+      compare) SOCKET_IO_LINE=$line node $suite/compare/main.mjs "$root/docs/reference/socket.io-adapter.md" "$@" ;;
+      balancers | delay) node "$suite/$word.mjs" "$@" ;;
+      *) timeout 600 node --test-reporter=spec "$tests/$word.test.mjs" ;;
     esac
     if (($? == 0)); then passed=$((passed + 1)); else failed=$((failed + 1)) && echo "FAILED  $word on the $line"; fi
   done

@@ -28,7 +28,6 @@ check() { # check <name> <command...>
   fi
 }
 words=("$@")
-cd "$cache/node" || exit 1
 check "ioredis 5" node ioredis.mjs ioredis5
 check "ioredis 6" node ioredis.mjs ioredis6
 check "node-redis 4" node node-redis.mjs redis4

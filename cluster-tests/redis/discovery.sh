@@ -36,7 +36,6 @@ kill_under() { # kill_under <server> <mode> <name> <command...>: one fresh set o
   grep -q '^failover' <<<"$output" || { echo "FAILED  $name, $mode, $server"; sed 's/^/        /' <<<"$output" | tail -n 20; }
 }
 
-cd "$cache/node" || exit 1
 for ((round = 1; round <= rounds; round++)); do
   for mode in sentinel cluster; do
     for name in ioredis5 ioredis6 redis5 redis6 redis-py8; do

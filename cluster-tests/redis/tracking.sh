@@ -1,7 +1,6 @@
 # Runs node-redis and redis-py with their own caches against three nodes, while keys change at another node, the leader changes and
 # the link is lost. Invariant: a client that keeps an old value fails, and so does one that never answers from its cache.
 install_clients
-cd "$cache/node" || exit 1
 
 check() { # check <name> <command...>: on a cluster of its own
   local name=$1

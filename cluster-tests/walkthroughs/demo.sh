@@ -7,5 +7,6 @@ if [[ ${1-} == record ]]; then
 fi
 (($# <= 1)) || usage "[FOLDER | record [FILE.gif]]"
 use_addon
-install_node "$target/demo" "$here"/walkthroughs/demo/{package.json,*.mjs} "$here/rig/browser.mjs"
-exec timeout 400 node "$target/demo/$script.mjs" "$root/bindings/node/examples/colyseus/demo.mjs" "$@"
+(($# == 0)) || set -- "$(realpath -m "$1")"
+mirror demo cluster-tests/walkthroughs/demo/package.json cluster-tests/walkthroughs/demo
+exec timeout 400 node "cluster-tests/walkthroughs/demo/$script.mjs" "$root/bindings/node/examples/colyseus/demo.mjs" "$@"

@@ -106,8 +106,8 @@ rust_game() {
   cargo test
   cargo build
   cargo clippy --all-targets -- -D warnings
-  install_node "$target/game" "$here"/walkthroughs/{page/package.json,game/play.mjs} "$here/rig/browser.mjs"
-  timeout 300 node "$target/game/play.mjs" "$target/debug/four-in-a-row"
+  mirror page cluster-tests/walkthroughs/page/package.json cluster-tests/walkthroughs/game
+  timeout 300 node cluster-tests/walkthroughs/game/play.mjs "$target/debug/four-in-a-row"
 }
 
 program() {

@@ -10,10 +10,11 @@ unset NAPI_RS_NATIVE_LIBRARY_PATH
 QUORATE_TEST_TARBALL=$(echo "$root"/bindings/node/npm/quorate-[0-9]*.tgz)
 export QUORATE_TEST_TARBALL
 
-install_node "$target/package" "$here/walkthroughs/package/packages.json" "$here/walkthroughs/package/template/tsconfig.json"
-cd "$target/package" && rm -rf src test node_modules/quorate && cp -r "$here"/walkthroughs/package/template/{src,test} . || exit 1
-mkdir node_modules/quorate && tar -xzf "$QUORATE_TEST_TARBALL" -C node_modules/quorate --strip-components 1 || exit 1
+node=$(command -v node)
+mirror package cluster-tests/walkthroughs/package/packages.json
+unpack_tarballs "$QUORATE_TEST_TARBALL"
+cp -r "$here"/walkthroughs/package/template/* . || exit 1
 for check in "$@"; do
-  if timeout 600 node --test-reporter=spec "$here/walkthroughs/package/$check.test.mjs"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi
+  if timeout 600 "$node" --test-reporter=spec "$here/walkthroughs/package/$check.test.mjs"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi
 done
 conclude

@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { RedisDriver } from "@colyseus/redis-driver";
-import { finish, fragile, heard, quiet, start, step, until } from "./harness.mjs";
-import { freePort } from "./launch.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
+import { fragile, heard, quiet, start } from "./harness.mjs";
+import { freePort } from "../../rig/launch.mjs";
 import { embedded, redisServer } from "./place.mjs";
 
 /** Each returns the listing of the only room, which has so many `clients`. */

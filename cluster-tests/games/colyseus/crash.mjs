@@ -3,7 +3,8 @@
 // between a kill and the look at the listing no player and no process touches the dead rooms.
 import assert from "node:assert/strict";
 import { Redis } from "ioredis";
-import { echo, finish, fragile, nodes, quiet, start, step, until, within } from "./harness.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { echo, fragile, nodes, quiet, start } from "./harness.mjs";
 
 const KILLS = 5;
 const [host, port] = nodes[2].split(":");

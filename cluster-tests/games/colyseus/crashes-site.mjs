@@ -3,11 +3,11 @@ import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { Client } from "@colyseus/sdk";
 import { reliable } from "quorate/client";
-import { Bucket } from "./bucket.mjs";
+import { Bucket } from "../../rig/bucket.mjs";
 import { Players } from "./crashes-players.mjs";
-import { until } from "./harness.mjs";
-import { folder } from "./launch.mjs";
-import { BRIDGE_IP, Network } from "./machines.mjs";
+import { until } from "../../rig/steps.mjs";
+import { folder } from "../../rig/launch.mjs";
+import { BRIDGE_IP, Network } from "../../rig/machines.mjs";
 import { Fleet } from "./moving-fleet.mjs";
 
 export const GAMES = ["cards", "arena"];
@@ -57,7 +57,7 @@ export class Site {
   }
 
   whole() {
-    return until(() => this.fleet.whole(LOOK_MS).catch(() => false), LOOK_MS);
+    return until(() => this.fleet.whole(LOOK_MS).catch(() => false), { everyMs: LOOK_MS });
   }
 
   /**

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { GAMES, network, printTable, Site, VARIANTS } from "./crashes-site.mjs";
-import { finish, step, until } from "./harness.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
 import { complaints } from "./moving-fleet.mjs";
 
 const HARMS = {
@@ -69,7 +69,7 @@ const FAULTS = {
 
 /** Moves the players into a page that loads the SDK and `quorate/client` by script tags. Returns the browser. */
 async function playInChromium() {
-  const { browser, page } = await (await import("./browser.mjs")).launch();
+  const { browser, page } = await (await import("../../rig/browser.mjs")).launch();
   page.on("pageerror", (error) => complaints.push(error.message));
   await page.goto(site.address.replace("ws:", "http:"));
   for (const file of ["@colyseus/sdk/dist/colyseus.js", "quorate/client.js"])

@@ -3,7 +3,8 @@
 // (`presence.mjs`). Invariant: the same is done to the published RedisPresence and RedisDriver, whose times are told beside; what
 // those cannot do is not asked of them.
 import assert from "node:assert/strict";
-import { finish, quiet, start, startAll, step, until, within } from "./harness.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { quiet, start, startAll } from "./harness.mjs";
 import { talk, Visitors } from "./load.mjs";
 import { embedded, redisServer } from "./place.mjs";
 

@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "@colyseus/sdk";
-import { finish, step, until, within } from "./harness.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
 import { FORWARDING, Fleet, MIN_UPTIME_MS, Player, complaints } from "./moving-fleet.mjs";
 
 const PATIENCE_MS = 90_000;

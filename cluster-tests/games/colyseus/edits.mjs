@@ -14,7 +14,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { deploy } from "./edits/deploy.mjs";
 import { GAMES, allPairs, pairNamed } from "./edits/pairs.mjs";
-import { finish, step } from "./harness.mjs";
+import { finish, step } from "../../rig/steps.mjs";
 
 const PAIRS_PER_DEPLOY = 25;
 const DEPLOY_MAX_MS = 600_000;

@@ -8,9 +8,10 @@ import { availableParallelism, loadavg, tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
-import { finish, fragile, quiet, start, step, within } from "./harness.mjs";
+import { finish, step, within } from "../../rig/steps.mjs";
+import { fragile, quiet, start } from "./harness.mjs";
 import { talk } from "./load.mjs";
-import { NAME, Network } from "./machines.mjs";
+import { NAME, Network } from "../../rig/machines.mjs";
 
 const [mode, minutes = 0] = process.argv.slice(2);
 const goesOn = mode === "continue";

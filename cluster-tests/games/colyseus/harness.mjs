@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { fork } from "node:child_process";
 import { fileURLToPath } from "node:url";
+import { within } from "../../rig/steps.mjs";
 
 // The players' library has had another name up to Colyseus 0.16.
 const { Client } = await import("@colyseus/sdk").catch(() => import("colyseus.js"));
@@ -13,43 +14,6 @@ export const [nodes, https, pids] = [list("RESP"), list("HTTP"), list("PIDS").ma
 export const isCluster = process.env.QUORATE_TEST_FLAVOUR === "quorate";
 // The SDK tells the console about its reconnections, and of each connection that a killed process took along.
 console.info = console.warn = () => {};
-
-let passed = 0;
-let failed = 0;
-
-/** Prints the count; the exit code is not 0 when a step failed. */
-export function finish() {
-  console.log(`${passed} passed, ${failed} failed`);
-  process.exit(failed === 0 ? 0 : 1);
-}
-
-export async function step(name, check, deadline = 20_000) {
-  const begin = performance.now();
-  try {
-    const note = await within(deadline, check());
-    passed++;
-    console.log(`ok      ${name}${note ? `: ${note}` : ""} (${Math.round(performance.now() - begin)} ms)`);
-  } catch (error) {
-    failed++;
-    console.log(`FAILED  ${name}: ${error?.stack ?? error}`);
-  }
-}
-
-export function within(ms, promise) {
-  let timer;
-  const late = new Promise((_, reject) => {
-    timer = setTimeout(() => reject(new Error(`no end within ${ms} ms`)), ms);
-  });
-  return Promise.race([promise, late]).finally(() => clearTimeout(timer));
-}
-
-export async function until(check, everyMs = 20) {
-  for (;;) {
-    const found = await check();
-    if (found) return found;
-    await new Promise((resolve) => setTimeout(resolve, everyMs));
-  }
-}
 
 /** The game processes end with the test, however it ends. */
 const children = new Set();

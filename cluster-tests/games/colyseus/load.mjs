@@ -1,7 +1,8 @@
 // Players that come and go, and others that stay and talk, while something happens to the game processes.
 // Owns: their loops and what they have seen. Does not own: the checks. Invariant: nothing here ends a test; what goes wrong is
 // counted and kept with its reason.
-import { fragile, quiet, within } from "./harness.mjs";
+import { within } from "../../rig/steps.mjs";
+import { fragile, quiet } from "./harness.mjs";
 
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 

@@ -12,9 +12,9 @@ import { Room } from "@colyseus/core";
 import { Client } from "@colyseus/sdk";
 import { attach, movable } from "quorate/colyseus";
 import { startFlyProxy } from "./fly-proxy.mjs";
-import { finish, step, until, within } from "./harness.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
 import { FORWARDING, Fleet, Player, complaints } from "./moving-fleet.mjs";
-import { freePort, start } from "./launch.mjs";
+import { freePort, startServer } from "../../rig/launch.mjs";
 import { embedded } from "./place.mjs";
 
 const PATIENCE_MS = 60_000;
@@ -258,7 +258,7 @@ await play("HAProxy sends each player straight to its room, which can still move
   await fleet.sides[0].ended;
   await fleet.whole();
   const file = `${process.env.QUORATE_TEST_DEPLOY}/haproxy-direct.cfg`;
-  const haproxy = await start("haproxy", ["-W", "-db", "-f", file], /Loading success/, { env });
+  const haproxy = await startServer(["haproxy", "-W", "-db", "-f", file], /Loading success/, { env });
   try {
     const players = [];
     for (const side of sides) {
@@ -269,7 +269,7 @@ await play("HAProxy sends each player straight to its room, which can still move
     await move(fleet, players[0], "SIGTERM");
     await players[1].agrees();
   } finally {
-    await haproxy.stop();
+    await haproxy.terminate();
   }
 });
 
@@ -533,7 +533,7 @@ await step("mistakes and unknown versions are refused at the start", async () =>
     "wasSetBack",
   ]);
   const [core, schema] = [require("@colyseus/core"), require("@colyseus/schema")];
-  const { make } = require("./node_modules/quorate/lib/colyseus/index.cjs");
+  const { make } = require("../../../node_modules/quorate/lib/colyseus/index.cjs");
   assert.throws(() => make(core, schema, "0.19.0").movable(Game), /0\.19\.0: it knows 0\.17 and 0\.18/);
   const version = require("@colyseus/core/package.json").version;
   assert.throws(() => make({ ...core, matchMaker: {} }, schema, version).movable(Game), /lacks handleCreateRoom/);

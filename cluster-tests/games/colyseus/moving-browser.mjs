@@ -1,8 +1,8 @@
 // A player in Chromium plays through a deploy that replaces every process.
 // Invariant: the page runs the published bundle of the SDK.
 import assert from "node:assert/strict";
-import { launch } from "./browser.mjs";
-import { finish, step } from "./harness.mjs";
+import { launch } from "../../rig/browser.mjs";
+import { finish, step } from "../../rig/steps.mjs";
 import { Fleet } from "./moving-fleet.mjs";
 
 /* global Colyseus */

@@ -11,7 +11,8 @@ import { join } from "node:path";
 import { Duplex } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Callbacks, Client } from "@colyseus/sdk";
-import { start, until, within } from "./harness.mjs";
+import { until, within } from "../../rig/steps.mjs";
+import { start } from "./harness.mjs";
 import { embedded } from "./place.mjs";
 
 /** A stock client reconnects only once it has been in its room for 5 s. */
@@ -144,7 +145,7 @@ export class Fleet {
         voters.length >= (this.sides.length < 3 ? 1 : 3) &&
         voters.every((id) => alive.some((member) => member.id === id))
       );
-    }, everyMs);
+    }, { everyMs });
   }
 
   /** Round robin over TCP; the next process if one refuses. */

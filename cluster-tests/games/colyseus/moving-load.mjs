@@ -4,7 +4,7 @@
 // `QUORATE_TEST_PACKAGE=quorate-released` measures release 0.3.0.
 import assert from "node:assert/strict";
 import { loadavg } from "node:os";
-import { finish, step, until } from "./harness.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
 import { Fleet, Player, complaints, median } from "./moving-fleet.mjs";
 
 const [fault, rounds = 2, rooms = 100] = process.argv.slice(2).map((word, at) => (at === 0 ? word : Number(word)));

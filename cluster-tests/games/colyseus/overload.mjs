@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { echo, finish, fragile, quiet, start, startAll, step, within } from "./harness.mjs";
+import { finish, step, within } from "../../rig/steps.mjs";
+import { echo, fragile, quiet, start, startAll } from "./harness.mjs";
 import { talk } from "./load.mjs";
 import { embedded, redisServer } from "./place.mjs";
 import { Quota, memory } from "./usage.mjs";

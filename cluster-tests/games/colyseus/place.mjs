@@ -5,12 +5,12 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { randomBytes } from "node:crypto";
-import { startRedis } from "./launch.mjs";
+import { startRedis } from "../../rig/launch.mjs";
 
 /** Where the processes of embedded clusters meet; gone with the test. */
 let folder;
 
-const addon = () => import(process.env.QUORATE_TEST_ADDON ?? "quorate");
+const addon = () => import(process.env.QUORATE_TEST_PACKAGE ?? "quorate");
 
 /** `{ presence, driver }` for a Server of Colyseus. `keys` may have the options `db` and `keyPrefix`. */
 export async function services(place, keys = {}) {
@@ -60,6 +60,6 @@ export async function redisServer() {
     place: () => ({ redis: address }),
     address,
     pids: [server.pid],
-    close: () => server.stop("SIGKILL"),
+    close: () => server.kill(),
   };
 }

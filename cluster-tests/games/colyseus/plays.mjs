@@ -2,7 +2,8 @@
 // Owns: the steps. Does not own: starting processes, and what happens to them meanwhile. Invariant: nothing here knows which
 // presence or which driver it plays on.
 import assert from "node:assert/strict";
-import { echo, fragile, heard, quiet, step, until } from "./harness.mjs";
+import { step, until } from "../../rig/steps.mjs";
+import { echo, fragile, heard, quiet } from "./harness.mjs";
 
 const line = process.env.QUORATE_TEST_COLYSEUS?.slice(0, 4);
 

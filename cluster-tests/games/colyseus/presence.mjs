@@ -1,7 +1,8 @@
 // A Colyseus game of two and of four processes on one presence: `node presence.mjs embedded|redis`.
 // Owns: the places and how many processes there are. Does not own: what is played (`plays.mjs`). Invariant: what runs on the
 // embedded cluster is what runs on the published RedisPresence and RedisDriver.
-import { finish, fragile, quiet, startAll, step, until } from "./harness.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
+import { fragile, quiet, startAll } from "./harness.mjs";
 import { embedded, redisServer } from "./place.mjs";
 import { end, play, share } from "./plays.mjs";
 

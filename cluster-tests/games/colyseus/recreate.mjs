@@ -5,7 +5,7 @@ import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { mkdtempSync } from "node:fs";
 import { basename, join } from "node:path";
-import { finish, step, until } from "./harness.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
 import { Fleet, Player } from "./moving-fleet.mjs";
 
 assert.ok(process.env.QUORATE_TEST_NETWORK, "fixed ports need a private network: use compat colyseus");

@@ -9,8 +9,9 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Client } from "@colyseus/sdk";
-import { finish, fragile, heard, step, until, within } from "./harness.mjs";
-import { freePort } from "./launch.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { fragile, heard } from "./harness.mjs";
+import { freePort } from "../../rig/launch.mjs";
 
 const rounds = Number(process.argv[2] ?? 1);
 const file = (name) => fileURLToPath(new URL(name, import.meta.url));

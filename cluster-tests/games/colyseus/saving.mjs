@@ -6,7 +6,8 @@ import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, StateView, type, view } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import Matter from "matter-js";
-import { finish, start, step } from "./harness.mjs";
+import { finish, step } from "../../rig/steps.mjs";
+import { start } from "./harness.mjs";
 
 const TURNS = 5;
 const SAVES = { table: 100, physics: 10 };

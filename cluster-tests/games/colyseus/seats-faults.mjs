@@ -7,16 +7,17 @@ import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { finish, start, step, until, within } from "./harness.mjs";
-import { startRedis } from "./launch.mjs";
-import { BRIDGE_IP, NAME, Network } from "./machines.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { start } from "./harness.mjs";
+import { startRedis } from "../../rig/launch.mjs";
+import { BRIDGE_IP, NAME, Network } from "../../rig/machines.mjs";
 import { closeAndAsk, crowd, leave, range } from "./seats-players.mjs";
 
 const [oldAddon, rounds = 2] = process.argv.slice(2);
 const [PLAYERS, SEATS] = [24, 4];
 /** Longer than a link, a session and a call of Colyseus last. */
 const FAULT_MS = 3_000;
-const OLD = { QUORATE_TEST_ADDON: "quorate-0.7.0", NAPI_RS_NATIVE_LIBRARY_PATH: oldAddon };
+const OLD = { QUORATE_TEST_PACKAGE: "quorate-0.7.0", NAPI_RS_NATIVE_LIBRARY_PATH: oldAddon };
 const LIGHT = { QUORATE_COPY: "never" };
 /** The variables of each process. `port` is a process with RedisPresence, on the machine of the first. */
 const FLEETS = {
@@ -49,7 +50,7 @@ class Fleet {
     if (variables === "port") [store, machine] = [{ redis: "127.0.0.1:6379" }, this.games[0].machine];
     if (!machine.holder) await machine.boot();
     if (!this.redis && variables !== "port") network.list(machine, true);
-    const env = { ...process.env, QUORATE_TEST_ADDON: "quorate", TMPDIR: machine.temporary, QUORATE_URL: this.url };
+    const env = { ...process.env, QUORATE_TEST_PACKAGE: "quorate", TMPDIR: machine.temporary, QUORATE_URL: this.url };
     const place = { ...store, file: "seats-game.mjs", ip: machine.ip, enter: machine.enter };
     const options = { env: { ...env, ...(variables !== "port" && variables) }, deadline: 90_000 };
     this.games[slot] = Object.assign(await start(place, options), { machine });
@@ -61,14 +62,14 @@ class Fleet {
       const { players, rooms, errors } = await crowd(this.games, this.games.length, { seats: 100 });
       leave(players);
       return errors.length === 0 && rooms.length === 1;
-    }, 500);
+    }, { everyMs: 500 });
     if (this.redis) return;
-    await until(async () => (await this.games[0].ask("status")).voters.length === 3, 200);
+    await until(async () => (await this.games[0].ask("status")).voters.length === 3, { everyMs: 200 });
   }
 
   async stop() {
     for (const { kill, machine } of this.games) (kill(), network.list(machine, false));
-    await this.redis?.stop("SIGKILL");
+    await this.redis?.kill();
   }
 }
 

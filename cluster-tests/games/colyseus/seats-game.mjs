@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { LobbyRoom, matchMaker, Room, Server, updateLobby } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import Redis from "ioredis";
-import { freePort } from "./launch.mjs";
+import { freePort } from "../../rig/launch.mjs";
 import { services } from "./place.mjs";
 
 const place = JSON.parse(process.argv[2]);

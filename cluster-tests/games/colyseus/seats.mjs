@@ -1,6 +1,7 @@
 // Who gets which seat in a healthy fleet with two light nodes, and in which order calls arrive: `node seats.mjs`.
 import assert from "node:assert/strict";
-import { finish, fragile, heard, quiet, start, step, until } from "./harness.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
+import { fragile, heard, quiet, start } from "./harness.mjs";
 import { embedded } from "./place.mjs";
 import { closeAndAsk, crowd, enter, leave, newCode, range } from "./seats-players.mjs";
 

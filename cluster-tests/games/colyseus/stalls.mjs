@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
-import { finish, step, until, within } from "./harness.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
 import { FORWARDING, Fleet, Player } from "./moving-fleet.mjs";
 
 const PATIENCE_MS = 90_000;

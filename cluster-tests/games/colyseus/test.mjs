@@ -2,7 +2,8 @@
 // Owns: the kill of the leader and the count of the steps, which are in `plays.mjs`. `cluster-tests with` says where the nodes are; on a cluster all is done once
 // more while the leader is killed. Invariant: every wait has a deadline, and a failed step is printed as such.
 import assert from "node:assert/strict";
-import { echo, finish, fragile, https, isCluster, nodes, pids, quiet, start, startAll, step, until, within } from "./harness.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { echo, fragile, https, isCluster, nodes, pids, quiet, start, startAll } from "./harness.mjs";
 import { addresses } from "./place.mjs";
 import { end, play, share } from "./plays.mjs";
 

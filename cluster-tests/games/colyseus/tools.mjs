@@ -9,8 +9,9 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
-import { finish, fragile, heard, step, until, within } from "./harness.mjs";
-import { freePort } from "./launch.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { fragile, heard } from "./harness.mjs";
+import { freePort } from "../../rig/launch.mjs";
 
 const [deployFolder, only = ""] = process.argv.slice(2);
 

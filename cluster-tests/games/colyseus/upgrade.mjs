@@ -2,13 +2,14 @@
 // Usage: node upgrade.mjs OLD_ADDON. No join may fail, and every query must see the true count of clients.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
-import { finish, fragile, quiet, start, step, until, within } from "./harness.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { fragile, quiet, start } from "./harness.mjs";
 import { embedded } from "./place.mjs";
 
 const PROCESSES = 4;
 const RELEASES = {
-  old: { QUORATE_TEST_ADDON: "quorate-0.4.0", NAPI_RS_NATIVE_LIBRARY_PATH: process.argv[2] },
-  new: { QUORATE_TEST_ADDON: "quorate" },
+  old: { QUORATE_TEST_PACKAGE: "quorate-0.4.0", NAPI_RS_NATIVE_LIBRARY_PATH: process.argv[2] },
+  new: { QUORATE_TEST_PACKAGE: "quorate" },
 };
 const place = embedded().place();
 const games = [];

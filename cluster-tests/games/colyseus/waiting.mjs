@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
-import { finish, step, until } from "./harness.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
 import { Fleet, MIN_UPTIME_MS } from "./moving-fleet.mjs";
 
 const SAVE_EVERY_MS = 200;

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { Listeners } from "../twin/listeners.mjs";
 
 export const GAME = join(import.meta.dirname, "game.mjs");
-const COMMAND = join(import.meta.dirname, "../node_modules/quorate/bin/quorate.cjs");
+const COMMAND = "node_modules/quorate/bin/quorate.cjs";
 
 export class Site {
   listeners = new Listeners();

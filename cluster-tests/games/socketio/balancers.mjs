@@ -9,9 +9,9 @@ import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { io } from "socket.io-client";
-import { launch } from "./browser.mjs";
-import { until } from "./cluster.mjs";
-import { Servers, freePort, range } from "./socket.io/servers.mjs";
+import { launch } from "../../rig/browser.mjs";
+import { until } from "../../../bindings/node/test/cluster.mjs";
+import { Servers, freePort, range } from "../../../bindings/node/test/socket.io/servers.mjs";
 
 const CLIENTS = Number(process.argv[2] ?? 200);
 const PROCESSES = 4;
@@ -19,7 +19,7 @@ const PATIENCE_MS = 120_000;
 
 function haproxy(port, folder, env) {
   const [ports, children] = [[], []];
-  const run = (at) => once((children[at] = fork("app.mjs", { env: { ...env, PORT: ports[at] } })), "message");
+  const run = (at) => once((children[at] = fork(new URL("app.mjs", import.meta.url), { env: { ...env, PORT: ports[at] } })), "message");
   return {
     async start() {
       for (const at of range(PROCESSES)) {

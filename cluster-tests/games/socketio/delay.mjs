@@ -1,7 +1,7 @@
 // Measures what forwarding adds to the round trip of an event and its acknowledgement: `node delay.mjs [ROUNDS]`.
 // Invariant: the direct and the forwarded client take turns, so that both meet the same load.
-import { until } from "./cluster.mjs";
-import { Servers, through } from "./socket.io/servers.mjs";
+import { until } from "../../../bindings/node/test/cluster.mjs";
+import { Servers, through } from "../../../bindings/node/test/socket.io/servers.mjs";
 
 const ROUNDS = Number(process.argv[2] ?? 2_000);
 const WARM_UP = 300;

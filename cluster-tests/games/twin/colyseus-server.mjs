@@ -44,7 +44,7 @@ async function onRedis(games, redisUrl, port) {
 async function onQuorate(games) {
   // The machines of a test fleet pass no sockets, because their host names differ.
   if (process.env.TWIN_PASS_SOCKETS)
-    (await import("./node_modules/quorate/lib/forwarding/socket-passing.cjs")).default.machineIdOf = async () =>
+    (await import("../../../node_modules/quorate/lib/forwarding/socket-passing.cjs")).default.machineIdOf = async () =>
       "one machine";
   const { ClusterDriver, ClusterPresence } = await import("quorate");
   const { attach, movable } = await import("quorate/colyseus");

@@ -15,7 +15,7 @@ const SESSION_MS = 5000;
 const CLOCK_MS = 50;
 
 async function start(name, folder, children) {
-  const child = fork("server.mjs", [name], {
+  const child = fork(new URL("server.mjs", import.meta.url), [name], {
     execArgv: [],
     env: { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" },
   });

@@ -7,8 +7,8 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { digests, fill } from "./data.mjs";
-import { finish, step, until } from "./harness.mjs";
-import { folder, freePort, killAll } from "./launch.mjs";
+import { finish, step, until } from "../../rig/steps.mjs";
+import { folder, freePort, killAll } from "../../rig/launch.mjs";
 import { connect, node, redis } from "./servers.mjs";
 
 const test = (name, check) => step(name, check, 90_000).then(killAll);
@@ -23,7 +23,7 @@ async function following(old, words = [], seed = undefined) {
 async function refused(words, why, seed) {
   // It may end before it has said that it is ready.
   const server = await node(words, seed).catch((ended) => ended);
-  assert.equal((await server.ended)[0], 1);
+  assert.equal(await server.ended, 1);
   assert.match(server.output, why);
 }
 
@@ -72,7 +72,7 @@ await test("a Redis that dies while it sends a new snapshot costs the cluster no
   await old.client.config("SET", "rdb-key-save-delay", 100_000);
   await replaceBehindTheLink(old, keys, 50_000);
   await until(async () => (await other.client.mget(keys)).some((value) => value !== "old"));
-  await old.stop("SIGKILL");
+  await old.kill();
   await bridge.reaches("disconnected");
   await bridge.follow("--promote", "--force");
   assert.equal(await other.client.exists(keys), 400);
@@ -98,7 +98,7 @@ await test("another node continues for a killed bridge, and applies nothing twic
   await assert.rejects(others[0].client.set("k", "v"), /READONLY/);
   await assert.rejects(others[0].client.eval("redis.call('SET', 'k', 'v')", 0), /READONLY/);
   await refused(["follow", old.url], /only one/, first);
-  await first.stop("SIGKILL");
+  await first.kill();
   const second = await following(old, [], others[0]);
   const count = await stop();
   await second.follow("--promote");
@@ -110,7 +110,7 @@ await test("a promoted node that restarts does not follow again", async () => {
   const [old, words] = [await redis(), ["--data-dir", join(folder(), "data")]];
   const first = await following(old, words);
   await first.follow("--promote");
-  await first.stop("SIGKILL");
+  await first.kill();
   const second = await node(["follow", old.url, ...words]);
   await second.client.set("k", "v");
   assert.match(await second.follow(), /^promoted/);
@@ -145,7 +145,7 @@ await test("a promotion needs force if the cluster lacks something, or Redis is 
   await old.client.multi().set("huge", Buffer.alloc(40e6)).set("larger", Buffer.alloc(41e6)).set("kept", "v").exec();
   await assert.rejects(bridge.follow("--promote"), /refused 3 keys or commands/);
   assert.equal(await bridge.client.strlen("huge"), 40e6);
-  await old.stop("SIGKILL");
+  await old.kill();
   await assert.rejects(bridge.client.get("kept"), /TRYAGAIN|UNKNOWN/);
   await assert.rejects(bridge.follow("--promote"), /connection to Redis/);
   await bridge.follow("--promote", "--force");
@@ -177,14 +177,14 @@ await test("a Redis that restarts gets everything again, and the last write befo
   await fill(first.client, 1_000);
   const bridge = await node(["follow", old.url, "--write-back"], first);
   await bridge.reaches("writing");
-  await old.stop("SIGKILL");
+  await old.kill();
   await assert.rejects(bridge.follow("--demote"));
   await first.client.del("data:5");
   const next = await redis([], old.port);
   await until(() => next.client.exists("data:1"));
   await bridge.reaches("writing");
   await first.client.set("data:6", "last");
-  await bridge.stop();
+  await bridge.terminate();
   assert.deepEqual(await digests(next.client, 1_000), await digests(first.client, 1_000));
 });
 
@@ -282,7 +282,7 @@ await test("one bridge writes back at a time, and a Redis that evicts or dies co
   await assert.rejects(second.follow("--demote"), /evicts/);
   await old.client.config("SET", "maxmemory", 0);
   await second.follow("--demote");
-  await old.stop("SIGKILL");
+  await old.kill();
   await second.follow("--promote", "--force");
   assert.equal(await second.client.dbsize(), 200);
 });

@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { basename, dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { until } from "./harness.mjs";
-import { folder } from "./launch.mjs";
+import { until } from "../../rig/steps.mjs";
+import { folder } from "../../rig/launch.mjs";
 import { node, redis } from "./servers.mjs";
 
 const load = ({ client }, name, reply = name) =>
@@ -27,7 +27,7 @@ const passed = (what) => console.log(`ok    ${what}`);
 async function loadsInRedis(path, keys) {
   const server = await redis(["--dir", dirname(path), "--dbfilename", basename(path)]);
   assert.deepEqual([await call(server, "a"), await server.client.dbsize()], ["a", keys]);
-  await server.stop("SIGKILL");
+  await server.kill();
 }
 
 setTimeout(() => assert.fail("the next check did not end within two minutes"), 120_000);
@@ -62,7 +62,7 @@ passed("each side restores the other's FUNCTION DUMP");
 
 const replica = await redis(["--replicaof", "127.0.0.1", first.port]);
 await until(() => replica.output.includes("quorate feeds no replicas"));
-await Promise.all([replica, first, second].map((server) => server.stop("SIGKILL")));
+await Promise.all([replica, first, second].map((server) => server.kill()));
 passed("a replica logs why it is refused");
 
 const bridge = await node(["follow", source.url]);

@@ -7,7 +7,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createAdapter } from "@socket.io/redis-adapter";
 import { Server } from "socket.io";
 import { io } from "socket.io-client";
-import { start, until } from "./harness.mjs";
+import { until } from "../../rig/steps.mjs";
+import { start } from "../../games/colyseus/harness.mjs";
 import { connect } from "./servers.mjs";
 
 export class Fleet {

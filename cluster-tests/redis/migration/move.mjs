@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { digests, fill } from "./data.mjs";
 import { Fleet } from "./fleet.mjs";
-import { finish, step } from "./harness.mjs";
+import { finish, step } from "../../rig/steps.mjs";
 import { node, redis } from "./servers.mjs";
 
 const keys = Number(process.argv[2]);
@@ -53,7 +53,7 @@ await guide("copy to an empty Redis", async () => {
 await guide("move the processes back to the bridge", () => moveTo(bridge, bridge));
 await guide("demote", () => bridge.follow("--demote"));
 await guide("move the processes to Redis", () => moveTo(old, old));
-await guide("stop the nodes", () => Promise.all([bridge, ...others].map((one) => one.stop())));
+await guide("stop the nodes", () => Promise.all([bridge, ...others].map((one) => one.terminate())));
 await step("Redis has each acknowledged write once", () => fleet.settle(old.port), PATIENCE);
 await step("Redis has every key", () => hasAll(old), PATIENCE);
 finish();

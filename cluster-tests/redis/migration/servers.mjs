@@ -4,8 +4,8 @@ import { execFile, execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import Redis from "ioredis";
-import { until } from "./harness.mjs";
-import { folder, startNode, startRedis } from "./launch.mjs";
+import { until } from "../../rig/steps.mjs";
+import { folder, startNode, startRedis } from "../../rig/launch.mjs";
 
 const QUORATE = process.env.QUORATE_BIN;
 const secret = join(folder(), "secret");

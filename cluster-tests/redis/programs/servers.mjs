@@ -1,9 +1,9 @@
 // What the programs in JavaScript need: where their server is, and the death of its leader.
 // Owns: the options for ioredis. Invariant: nothing but the place of the server differs from the defaults.
 import { createInterface } from "node:readline";
-import { node } from "./nodes.mjs";
+import { node } from "../clients/nodes.mjs";
 
-export { node, run, same, trying, until } from "./nodes.mjs";
+export { node, run, same, trying, until } from "../clients/nodes.mjs";
 
 const sentinels = process.env.QUORATE_TEST_SENTINELS?.split(",").map((address) => {
   const [host, port] = address.split(":");

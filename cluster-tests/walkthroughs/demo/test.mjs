@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { DESK, PHONE, picture, says } from "./browser.mjs";
+import { DESK, PHONE, picture, says } from "../../rig/browser.mjs";
 import { Visit } from "./visit.mjs";
 
 const [script, folder] = process.argv.slice(2);

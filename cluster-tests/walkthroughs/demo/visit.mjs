@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
-import { launch, says } from "./browser.mjs";
+import { launch, says } from "../../rig/browser.mjs";
 
 const PATIENCE_MS = 120_000;
 

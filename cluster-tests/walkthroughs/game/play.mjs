@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { pipeline } from "node:stream";
-import { launch, PHONE, says } from "./browser.mjs";
+import { launch, PHONE, says } from "../../rig/browser.mjs";
 
 const [program, pictures] = process.argv.slice(2);
 const folder = mkdtempSync(join(tmpdir(), "quorate-game-"));

@@ -8,8 +8,8 @@ import { tmpdir } from "node:os";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { Client } from "@colyseus/sdk";
-import { launch, picture, says } from "./browser.mjs";
-import { freePort, startNode } from "./launch.mjs";
+import { launch, picture, says } from "../../rig/browser.mjs";
+import { freePort, startNode } from "../../rig/launch.mjs";
 
 const [shots] = process.argv.slice(2);
 const PM2 = "node_modules/pm2/bin/pm2";
@@ -35,7 +35,7 @@ const monitor = await startNode(["serve", "--name", "monitor", "--host", "games-
 
 const game = {
   name: "game",
-  script: `${process.cwd()}/arena.mjs`,
+  script: `${import.meta.dirname}/arena.mjs`,
   exec_mode: "cluster",
   instances: 4,
   autorestart: false,

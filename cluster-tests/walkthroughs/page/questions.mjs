@@ -3,7 +3,7 @@
 // (`cluster-tests with`). Invariant: a question that is not answered within its time fails, and so does any error of the page.
 import assert from "node:assert/strict";
 import net from "node:net";
-import { DESK, launch, PHONE, says } from "./browser.mjs";
+import { DESK, launch, PHONE, says } from "../../rig/browser.mjs";
 
 const [shots] = process.argv.slice(2);
 const list = (name) => process.env[`QUORATE_TEST_${name}`].split(",");

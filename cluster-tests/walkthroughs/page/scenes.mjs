@@ -6,8 +6,8 @@ import { createHash } from "node:crypto";
 import { mkdirSync, writeFileSync } from "node:fs";
 import net from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
-import { launch, picture, says } from "./browser.mjs";
-import { folder, startNode } from "./launch.mjs";
+import { launch, picture, says } from "../../rig/browser.mjs";
+import { folder, startNode } from "../../rig/launch.mjs";
 
 const [shots] = process.argv.slice(2);
 const ZONES = ["east", "north", "west"];
@@ -28,18 +28,19 @@ async function start(place) {
   writeFileSync(config, `[node]\nlock_dir = "${scratch}/${host}"\n[[bind]]\nkey = "roomcaches"\nto = "node"\n`);
   const seeds = [...nodes].slice(0, 2).flatMap(({ cluster }) => ["--seed", cluster]);
   const flags = ["--config", config, "--secret-file", `${scratch}/secret`, "--name", name, "--zone", zone, "--host", host, ...seeds];
-  const { address: cluster, port, http, stop } = await startNode(["serve", ...flags], { env: { QUORATE_LOG: "error" }, showsErrors: true });
+  const server = await startNode(["serve", ...flags], { env: { QUORATE_LOG: "error" }, showsErrors: true });
+  const { address: cluster, port, http } = server;
   // Nodes are killed under their clients.
   const connect = () => net.connect(port, "127.0.0.1").on("error", () => {}).resume();
   const signal = AbortSignal.timeout(60_000);
   while (!(await fetch(`http://${http}/readyz`, { signal })).ok) await pause(50);
   send(connect(), "SUBSCRIBE", `chat:${zone}`);
-  nodes.add({ place, name, zone, stop, cluster, http, client: connect() });
+  nodes.add({ place, name, zone, server, cluster, http, client: connect() });
 }
 
 function kill(node) {
   nodes.delete(node);
-  node.stop("SIGKILL");
+  node.server.kill();
 }
 
 /** Gives the charts something to draw. */

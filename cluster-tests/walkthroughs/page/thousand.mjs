@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { launch, picture, says } from "./browser.mjs";
+import { launch, picture, says } from "../../rig/browser.mjs";
 
 const [folder, shots] = process.argv.slice(2);
 const TYPES = { html: "text/html", js: "text/javascript", css: "text/css", svg: "image/svg+xml" };

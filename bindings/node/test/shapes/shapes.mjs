@@ -8,14 +8,14 @@ import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
+import { pathToFileURL } from "node:url";
 import { LobbyRoom, QueueRoom, RelayRoom, Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, SetSchema, StateView, type, view } from "@colyseus/schema";
 import { ColyseusTestServer } from "@colyseus/testing";
 import lodash from "lodash";
 import { ClusterDriver, ClusterPresence } from "quorate";
 import { after, attach, every, movable, save, testMove } from "quorate/colyseus";
-import { finish, step, until } from "./steps.mjs";
+import { finish, step, until } from "../../../../cluster-tests/rig/steps.mjs";
 
 const [warnings, complaints] = [[], []];
 process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
@@ -668,7 +668,7 @@ await play(
     );
     // `testMove` would fail because the code differs.
     const [{ Departure }, { matches }] = await Promise.all(
-      ["move/departure", "room/movable-class"].map((name) => import(`./node_modules/quorate/lib/colyseus/${name}.cjs`)),
+      ["move/departure", "room/movable-class"].map((name) => import(pathToFileURL(`node_modules/quorate/lib/colyseus/${name}.cjs`))),
     );
     const { room } = await new Departure(matches.get(game.room)).inPlace();
     room.limit.resume();
@@ -746,7 +746,7 @@ await play(
 
 // The builds lie outside the checkout, which other checks read meanwhile. A link gives them this folder's packages.
 const builds = mkdtempSync(join(tmpdir(), "quorate-builds-"));
-symlinkSync(fileURLToPath(new URL("node_modules", import.meta.url)), join(builds, "node_modules"), "junction");
+symlinkSync(join(process.cwd(), "node_modules"), join(builds, "node_modules"), "junction");
 process.once("exit", () => rmSync(builds, { recursive: true, force: true }));
 
 /** Writes a release whose field and variable have these names. */

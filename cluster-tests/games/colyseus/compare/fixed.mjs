@@ -2,7 +2,8 @@
 // Owns: running both, and telling where they differ. Does not own: the cases (`cases.mjs`, `talk.mjs`). Invariant: any difference
 // fails.
 import { inspect, isDeepStrictEqual } from "node:util";
-import { start, within } from "../harness.mjs";
+import { within } from "../../../rig/steps.mjs";
+import { start } from "../harness.mjs";
 import { embedded, redisServer, services } from "../place.mjs";
 import { cases } from "./cases.mjs";
 import { talks } from "./talk.mjs";

@@ -1,7 +1,8 @@
 // Plays the plan of each seed on two processes with quorate and on two with Redis, step by step, and compares them.
 // Invariant: a step's outcomes are equal, or `differences.mjs` allows it; otherwise the seed fails.
 import { inspect } from "node:util";
-import { start, within } from "../harness.mjs";
+import { within } from "../../../rig/steps.mjs";
+import { start } from "../harness.mjs";
 import { embedded, redisServer } from "../place.mjs";
 import { DIFFERENCES, MESSAGE_WITHOUT_JSON } from "./differences.mjs";
 import { NAMESPACES, drawPlan } from "./plan.mjs";

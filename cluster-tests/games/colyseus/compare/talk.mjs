@@ -1,7 +1,7 @@
 // What a Colyseus presence is asked in the comparison where messages, order or time between calls matter.
 // Owns: these cases. Does not own: running and comparing them. Invariant: a case gives what is to be equal, and ends by itself;
 // topics and keys begin with the prefix that it is given.
-import { until } from "../harness.mjs";
+import { until } from "../../../rig/steps.mjs";
 
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 

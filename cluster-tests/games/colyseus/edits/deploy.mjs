@@ -5,7 +5,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "@colyseus/sdk";
-import { start, until, within } from "../harness.mjs";
+import { until, within } from "../../../rig/steps.mjs";
+import { start } from "../harness.mjs";
 import { Fleet } from "../moving-fleet.mjs";
 import { buildRelease } from "./builds.mjs";
 
