@@ -76,26 +76,26 @@ for word in "${words[@]}"; do
     seats) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.15* ]] || run "$line" 300 seats.mjs; done ;;
     seats-faults)
       released=${QUORATE_TEST_RELEASED_ADDON:-$("$root/.ci/released" 1a72aa93).node} || exit 1
-      wrapper=(setpriv --pdeathsig KILL unshare --net --mount --pid --fork --mount-proc --kill-child --map-root-user)
+      wrapper=("$here/rig/network" enter)
       PATH=$PATH:/usr/sbin:/sbin run "$newest" $((300 + 300 * rounds)) seats-faults.mjs "$released" "$rounds"
       ;;
     shapes) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 ../../../bindings/node/test/shapes/shapes.mjs; done ;;
     moves | deploys | stalls) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
     waiting) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" $((100 + 120 * rounds)) waiting.mjs "$rounds" "$@"; done ;;
     edits) run "$newest" 3600 edits.mjs "$@" ;;
-    recreate) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) && run "$newest" 300 recreate.mjs ;;
+    recreate) wrapper=("$here/rig/network" enter) && run "$newest" 300 recreate.mjs ;;
     upgrade)
       released=$("$root/.ci/released" ea5249e) || exit 1
       run "$newest" 1200 upgrade.mjs "$released.node"
       ;;
     browser) run 0.18 200 moving-browser.mjs ;;
-    kill-apart | cut) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) ;&
+    kill-apart | cut) wrapper=("$here/rig/network" enter) ;&
     deploy | kill | freeze) run "$newest" $((200 + 90 * rounds)) moving-load.mjs "$word" "$rounds" "${rooms:-100}" ;;
     overload) run "$newest" 900 overload.mjs ;;
-    play-cost) wrapper=(unshare --net --map-root-user env QUORATE_TEST_NETWORK=1) &&
+    play-cost) wrapper=("$here/rig/network" enter) &&
       run "$newest" 3600 $benches/play/play-cost.mjs "$rounds" "$@" ;;
     crashes | reliable-cost)
-      wrapper=(setpriv --pdeathsig KILL unshare --net --mount --pid --fork --mount-proc --kill-child --map-root-user)
+      wrapper=("$here/rig/network" enter)
       [[ $word == crashes ]] || word=$benches/play/$word
       # The WebSocket of Node.js 22 does not report a refused connection as browsers do, so the client would stop retrying.
       NODE_OPTIONS=--no-experimental-websocket PATH=$PATH:/usr/sbin:/sbin run "$newest" $((300 + 200 * rounds)) "$word.mjs" "$rounds" "$@"

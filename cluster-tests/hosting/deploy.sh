@@ -14,11 +14,7 @@ while (($#)); do
 done
 ((${#platforms[@]})) || platforms=(kubernetes compose pm2)
 
-apart=(unshare --net --mount --pid --fork --mount-proc --kill-child)
-((EUID == 0)) || apart+=(--map-root-user)
-export PATH=$PATH:/usr/sbin:/sbin
-"${apart[@]}" sh -c 'ip link add type veth && haproxy -v && dnsmasq -v' >/dev/null ||
-  { echo "left out: the deployments, which need namespaces, ip, haproxy and dnsmasq"; exit 0; }
+reason=$("$here/rig/network" check haproxy dnsmasq) || { echo "left out: the deployments, because $reason"; exit 0; }
 
 use_addon
 source "$here/games/colyseus/install.sh"
@@ -30,7 +26,6 @@ code=0
 for platform in "${platforms[@]}"; do
   echo "== $platform"
   rm -rf "$target/deploy/$platform" && mkdir -p "$target/deploy/$platform" || exit 1
-  # The shell stays as process 1, to reap the daemons of PM2.
-  "${apart[@]}" bash -c '"$@"; exit' - node run.mjs "$platform" "$target/deploy/$platform" "$players" "$pods" "$minutes" "$only" || code=1
+  "$here/rig/network" enter node run.mjs "$platform" "$target/deploy/$platform" "$players" "$pods" "$minutes" "$only" || code=1
 done
 exit $code

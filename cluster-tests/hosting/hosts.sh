@@ -26,11 +26,8 @@ if [[ $language == rust ]]; then
 fi
 ((${#hosts[@]})) || read -ra hosts <<<"$all"
 
-apart=(setpriv --pdeathsig KILL unshare --net --mount --pid --fork --mount-proc --kill-child)
-((EUID == 0)) || apart+=(--map-root-user)
-export PATH=$PATH:/usr/sbin:/sbin
-"${apart[@]}" sh -c 'ip link add type veth && ip address add fd77::1 dev lo && nft add table ip apart && dnsmasq -v' >/dev/null ||
-  { echo "left out: the hosts, which need namespaces, IPv6, ip, nft and dnsmasq"; exit 0; }
+reason=$("$here/rig/network" check dnsmasq && "$here/rig/network" enter ip address add fd77::1 dev lo 2>&1) ||
+  { echo "left out: the hosts, which need a private network with IPv6: $reason"; exit 0; }
 
 use_addon
 source "$here/games/colyseus/install.sh"
@@ -56,7 +53,7 @@ fi
 play() { # play HOST INSTANCES
   local folder=$target/hosts/$1-$2 code
   rm -rf "$folder" && mkdir -p "$folder" || return
-  "${apart[@]}" "${node[@]}" run.mjs "$1" "$folder" "$2" "$deploys" "$overlap" "$store" "$megabytes" "$language" >"$folder/result" 2>&1
+  "$here/rig/network" enter "${node[@]}" run.mjs "$1" "$folder" "$2" "$deploys" "$overlap" "$store" "$megabytes" "$language" >"$folder/result" 2>&1
   code=$?
   printf '== %s --instances %s\n%s\n' "$1" "$2" "$(<"$folder/result")"
   ((code == 0)) && touch "$folder/passed"

@@ -1,7 +1,6 @@
 // Deploys on one host while matches run, and checks them after each step:
 // `node run.mjs HOST FOLDER INSTANCES DEPLOYS OVERLAP_SECONDS store|none MEGABYTES node|rust`.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -37,7 +36,7 @@ const history = [{ number: 0 }];
 async function start() {
   mkdirSync(`${folder}/store`, { mode: 0o700 });
   await network.serveDns(platform.name ?? "unused.internal", ...(platform.aliases ?? []));
-  if (platform.isOneMachine) execFileSync("sh", ["-c", "mount -t tmpfs tmpfs /run && mkdir /run/colyseus"]);
+  if (platform.isOneMachine) mkdirSync("/run/colyseus");
   await startEdge(() => service.targets);
   await service.start(history[0], Number(instances));
   await matches.ask("fill", Number(megabytes));
