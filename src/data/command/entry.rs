@@ -34,14 +34,43 @@ pub enum Binding {
 }
 
 /// One command against one of the databases 0 to 15.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Operation {
     /// The database, below [`DATABASES`].
     pub database: u8,
     /// The owner of the written data.
     pub binding: Binding,
     /// The command to run.
+    #[serde(with = "compiled_once")]
     pub command: Command,
+}
+
+// A derived impl would be compiled into each codegen unit that calls it, with all of `Command`'s.
+impl Clone for Operation {
+    #[inline(never)]
+    fn clone(&self) -> Self {
+        Self { database: self.database, binding: self.binding, command: self.command.clone() }
+    }
+}
+
+/// Encodes and decodes a command as its derived impls do.
+///
+/// Each crate compiles the generic functions that it uses again, unless they are never inlined. For
+/// the hundreds of commands, that would be half a megabyte of code in each.
+mod compiled_once {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::Command;
+
+    #[inline(never)]
+    pub(super) fn serialize<S: Serializer>(command: &Command, to: S) -> Result<S::Ok, S::Error> {
+        command.serialize(to)
+    }
+
+    #[inline(never)]
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Command, D::Error> {
+        Command::deserialize(from)
+    }
 }
 
 impl Operation {
