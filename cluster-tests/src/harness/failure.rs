@@ -35,6 +35,12 @@ impl From<std::io::Error> for Failure {
     }
 }
 
+impl From<tokio::task::JoinError> for Failure {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// The result of a step that may fail a test.
 pub type Outcome<T = ()> = Result<T, Failure>;
 

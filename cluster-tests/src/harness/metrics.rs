@@ -61,12 +61,6 @@ impl Counters {
         };
         self.samples.iter().filter_map(|(sample, count)| Some((value(sample)?, *count))).collect()
     }
-
-    /// Returns the increase of a metric since `earlier`.
-    #[must_use]
-    pub fn since(&self, earlier: &Self, name: &str) -> Option<u64> {
-        Some(self.get(name)?.saturating_sub(earlier.get(name).unwrap_or_default()))
-    }
 }
 
 #[cfg(test)]
@@ -82,11 +76,11 @@ mod tests {
         let mut after = before.clone();
         after.add_samples("a_total{peer=\"n3\"} 4\nc 9\nd 1.5\n");
         assert_eq!((before.get("a_total"), before.get("c")), (Some(5), None));
-        assert_eq!(after.since(&before, "a_total"), Some(4));
+        assert_eq!(after.get("a_total"), Some(9));
         assert_eq!(
             before.by_label("a_total", "peer"),
             BTreeMap::from([("n 1".into(), 2), ("n2".into(), 3)])
         );
-        assert_eq!((after.since(&before, "c"), after.since(&before, "d")), (Some(9), None));
+        assert_eq!((after.get("c"), after.get("d")), (Some(9), None));
     }
 }

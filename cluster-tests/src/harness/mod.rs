@@ -8,7 +8,6 @@ pub mod endpoint;
 pub mod errors;
 pub mod failure;
 pub mod figures;
-pub mod load;
 pub mod metrics;
 pub mod network;
 pub mod pace;

@@ -8,27 +8,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{RwLock, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::calls;
 use super::connection::{NodeConn, Response, words};
 use super::journal::{Journal, operation};
+use super::load::Style;
 use super::workload::Workload;
 use crate::check::history::{Answer, Call, Outcome as Known};
-use crate::harness::endpoint::{Endpoint, pick_other};
+use crate::harness::endpoint::{Endpoint, WRITE_DEADLINE, pick_other};
 use crate::harness::reply::Reply;
 use crate::harness::rng::Rng;
 
 /// Number of keys that a workload uses at a time.
 const ACTIVE_KEYS: usize = 4;
-/// Range of reply timeouts, so that some clients give up during a fault and others outlast it.
+/// Range of a restless client's reply timeouts, so that some clients give up during a fault and others outlast it.
 const REPLY_TIMEOUT: (Duration, Duration) =
     (Duration::from_millis(1000), Duration::from_millis(4000));
-/// Upper bound for one operation: the longest has three round trips, each with its own timeout.
-pub(super) const OPERATION_TIME_MAX: Duration = Duration::from_secs(15);
-/// How long a client avoids its home node after an error.
+/// How long a client stays at another node before it tries its home node again.
 const AWAY_TIME: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(3000));
 /// How far a client may fall behind its schedule and still catch up.
 const LAG_MAX: Duration = Duration::from_secs(3);
@@ -37,16 +36,29 @@ const LAG_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct RetiredKey {
     pub(super) workload: Workload,
-    pub(super) key: String,
+    /// A client holds a clone for as long as its operation on the key is in flight.
+    pub(super) key: Arc<str>,
     pub(super) pool: Arc<ClientPool>,
 }
 
 #[derive(Debug)]
 struct ActiveKey {
-    key: String,
+    key: Arc<str>,
     operations: usize,
     unknown: usize,
     last_value: Option<u64>,
+}
+
+/// What all clients of a run have in common.
+#[derive(Debug)]
+pub(super) struct Clients {
+    pub(super) style: Style,
+    pub(super) endpoints: watch::Receiver<Vec<Endpoint>>,
+    /// The time between two operations of one client.
+    pub(super) interval: Duration,
+    pub(super) stop: Arc<AtomicBool>,
+    /// Each operation holds a read lock, so the write lock pauses all clients.
+    pub(super) gate: Arc<RwLock<()>>,
 }
 
 /// State shared by the clients of one workload.
@@ -75,7 +87,8 @@ impl ClientPool {
     ) -> Arc<Self> {
         let key_set: Vec<ActiveKey> =
             (0..ACTIVE_KEYS).map(|_| ActiveKey::new(workload, book)).collect();
-        let published = watch::Sender::new(key_set.iter().map(|entry| entry.key.clone()).collect());
+        let published =
+            watch::Sender::new(key_set.iter().map(|entry| entry.key.to_string()).collect());
         let key_set = Mutex::new(KeySet { active: key_set, draining: Vec::new() });
         let book = Arc::clone(book);
         Arc::new(Self { workload, book, key_set, retired, published })
@@ -87,7 +100,7 @@ impl ClientPool {
     }
 
     fn publish_keys(&self, key_set: &KeySet) {
-        let active = key_set.active.iter().map(|entry| entry.key.clone());
+        let active = key_set.active.iter().map(|entry| entry.key.to_string());
         self.published.send_replace(active.chain(key_set.draining.iter().cloned()).collect());
     }
 
@@ -107,29 +120,30 @@ impl ClientPool {
     pub(super) fn spawn_client(
         self: &Arc<Self>,
         home: usize,
-        endpoints: watch::Receiver<Vec<Endpoint>>,
-        interval: Duration,
-        stop: &Arc<AtomicBool>,
+        clients: &Arc<Clients>,
         mut rng: Rng,
     ) -> JoinHandle<()> {
+        let timeout = match clients.style {
+            Style::Restless => rng.between(REPLY_TIMEOUT.0, REPLY_TIMEOUT.1),
+            Style::Patient | Style::Strict => WRITE_DEADLINE,
+        };
         let client = PoolClient {
             pool: Arc::clone(self),
+            clients: Arc::clone(clients),
             number: self.book.next_client(),
-            timeout: rng.between(REPLY_TIMEOUT.0, REPLY_TIMEOUT.1),
+            timeout,
             home,
             away_until: Instant::now(),
             avoid: None,
-            endpoints,
             rng,
             conn: None,
         };
-        let stop = Arc::clone(stop);
-        tokio::spawn(client.run(interval, stop))
+        tokio::spawn(client.run())
     }
 
     /// Returns a random call with its key and the key's index. Retires the key first if it is used
     /// up.
-    fn next_call(self: &Arc<Self>, rng: &mut Rng) -> (usize, String, Call) {
+    fn next_call(self: &Arc<Self>, rng: &mut Rng) -> (usize, Arc<str>, Call) {
         let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
         let index = rng.below(key_set.active.len());
         let mut old = None;
@@ -141,24 +155,24 @@ impl ClientPool {
             }
             entry.operations += 1;
             let call = self.workload.random_call(rng, &self.book.values, entry.last_value);
-            (entry.key.clone(), call)
+            (Arc::clone(&entry.key), call)
         });
         if let Some(key) = old {
-            key_set.draining.push(key.clone());
+            key_set.draining.push(key.to_string());
             self.publish_keys(&key_set);
             // The receiver is gone once the run ends; the key then counts as live.
             let (workload, pool) = (self.workload, Arc::clone(self));
             drop(self.retired.try_send(RetiredKey { workload, key, pool }));
         }
         drop(key_set);
-        let (key, call) = next.unwrap_or_else(|| (String::new(), Call::Read));
+        let (key, call) = next.unwrap_or_else(|| (Arc::default(), Call::Read));
         (index, key, call)
     }
 
     /// Updates the key's last seen value and its count of unknown outcomes.
     fn record_outcome(&self, index: usize, key: &str, call: &Call, outcome: &Known) {
         let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(entry) = key_set.active.get_mut(index).filter(|entry| entry.key == key) else {
+        let Some(entry) = key_set.active.get_mut(index).filter(|entry| *entry.key == *key) else {
             return;
         };
         match (call, outcome) {
@@ -183,12 +197,13 @@ impl ClientPool {
 
 impl ActiveKey {
     fn new(workload: Workload, book: &Journal) -> Self {
-        Self { key: book.next_key(workload), operations: 0, unknown: 0, last_value: None }
+        Self { key: book.next_key(workload).into(), operations: 0, unknown: 0, last_value: None }
     }
 }
 
 struct PoolClient {
     pool: Arc<ClientPool>,
+    clients: Arc<Clients>,
     number: u32,
     timeout: Duration,
     home: usize,
@@ -196,17 +211,19 @@ struct PoolClient {
     away_until: Instant,
     /// Slot of the node on which the last error occurred.
     avoid: Option<usize>,
-    endpoints: watch::Receiver<Vec<Endpoint>>,
     rng: Rng,
     conn: Option<NodeConn>,
 }
 
 impl PoolClient {
-    async fn run(mut self, interval: Duration, stop: Arc<AtomicBool>) {
+    async fn run(mut self) {
+        let clients = Arc::clone(&self.clients);
+        let interval = clients.interval;
         let first_delay = self.rng.between(Duration::ZERO, interval);
         let mut due = Instant::now() + first_delay;
-        while !stop.load(Ordering::Relaxed) {
+        while !clients.stop.load(Ordering::Relaxed) {
             sleep_until(due).await;
+            let _unpaused = clients.gate.read().await;
             let now = Instant::now();
             due = (due + interval).max(now.checked_sub(LAG_MAX).unwrap_or(now));
             self.return_home_if_due();
@@ -226,7 +243,7 @@ impl PoolClient {
     }
 
     async fn connect(&mut self) {
-        let endpoints = self.endpoints.borrow().clone();
+        let endpoints = self.clients.endpoints.borrow().clone();
         let is_away = Instant::now() < self.away_until;
         let home =
             endpoints.iter().find(|endpoint| endpoint.slot == self.home && !is_away).cloned();
@@ -245,6 +262,9 @@ impl PoolClient {
                         return self.avoid_node(endpoint.map(|endpoint| endpoint.slot));
                     }
                 }
+                if conn.slot != self.home && !is_away {
+                    self.stay_away();
+                }
                 self.conn = Some(conn);
             }
             Err(_) => {
@@ -256,6 +276,12 @@ impl PoolClient {
 
     fn avoid_node(&mut self, from: Option<usize>) {
         self.avoid = from;
+        if self.clients.style == Style::Restless {
+            self.stay_away();
+        }
+    }
+
+    fn stay_away(&mut self) {
         self.away_until = Instant::now() + self.rng.between(AWAY_TIME.0, AWAY_TIME.1);
     }
 
@@ -266,6 +292,13 @@ impl PoolClient {
         let invoked = book.now();
         let response = perform(&mut conn, self.number, &key, &call, self.timeout).await;
         let times = (invoked, book.now());
+        let response = match (self.clients.style, response) {
+            (Style::Strict, Response::Closed { .. }) => Response::Closed { may_have_effect: false },
+            (Style::Strict, Response::Refused(text) | Response::Unknown { text, .. }) => {
+                Response::Unexpected(format!("{text}, at n{slot}"))
+            }
+            (_, response) => response,
+        };
         let (outcome, is_usable) = classify_response(&book, &key, &call, response);
         let (is_unknown, is_ok) =
             (matches!(outcome, Known::Unknown(_)), matches!(outcome, Known::Ok(_)));
@@ -286,7 +319,7 @@ impl PoolClient {
 }
 
 /// Returns the outcome of an operation, and whether its connection is still usable.
-pub(super) fn classify_response(
+pub(crate) fn classify_response(
     book: &Journal,
     key: &str,
     call: &Call,
@@ -305,6 +338,10 @@ pub(super) fn classify_response(
         },
         Response::Refused(text) => (Known::Failed(text), true),
         Response::Unknown { text, is_usable } => (unknown(text), is_usable),
+        Response::Closed { may_have_effect } => {
+            let text = "the connection ended".to_owned();
+            (if may_have_effect { unknown(text) } else { Known::Failed(text) }, false)
+        }
         Response::Unexpected(text) => {
             book.record_error(format!("{key} {call:?} is answered by {text}"));
             (unknown(text), false)
@@ -349,6 +386,7 @@ async fn compare_and_set(
     // A failure before EXEC is sent cannot have any effect.
     let before_exec = |response: Response| match response {
         Response::Unknown { text, .. } => Response::Refused(format!("before EXEC: {text}")),
+        Response::Closed { .. } => Response::Closed { may_have_effect: false },
         other => other,
     };
     match conn.pipeline(&[words(&["WATCH", key])], timeout).await {

@@ -17,27 +17,29 @@ use crate::harness::reply::Reply;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command name and its arguments.
-pub(super) type Words = Vec<Vec<u8>>;
+pub(crate) type Words = Vec<Vec<u8>>;
 
 /// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Response {
+pub(crate) enum Response {
     /// A successful reply.
     Reply(Reply),
     /// The request definitely had no effect.
     Refused(String),
     /// The outcome is unknown. The connection stays usable only if an error reply arrived.
     Unknown { text: String, is_usable: bool },
+    /// The connection ended without a reply.
+    Closed { may_have_effect: bool },
     /// An error that no workload should provoke.
     Unexpected(String),
 }
 
 #[derive(Debug)]
-pub(super) struct NodeConn {
+pub(crate) struct NodeConn {
     client: Client,
-    pub(super) slot: usize,
+    pub(crate) slot: usize,
     /// Whether the peer is the program that embeds a node.
-    pub(super) is_embedded: bool,
+    pub(crate) is_embedded: bool,
 }
 
 impl NodeConn {
@@ -45,7 +47,7 @@ impl NodeConn {
     ///
     /// # Errors
     /// Fails if the node refuses the client or the handshake times out.
-    pub(super) async fn open(endpoint: &Endpoint) -> Outcome<Self> {
+    pub(crate) async fn open(endpoint: &Endpoint) -> Outcome<Self> {
         let timed_out = |_| Failure::new(format!("n{} lets nobody in", endpoint.slot));
         let client =
             timeout(CONNECT_TIMEOUT, Client::connect(endpoint.resp)).await.map_err(timed_out)??;
@@ -71,7 +73,7 @@ impl NodeConn {
     ///
     /// # Errors
     /// Fails if the write fails.
-    pub(super) async fn send(&mut self, words: &[&[u8]]) -> Outcome {
+    pub(crate) async fn send(&mut self, words: &[&[u8]]) -> Outcome {
         self.client.send(&encode(words)).await
     }
 
@@ -79,26 +81,27 @@ impl NodeConn {
     ///
     /// # Errors
     /// Fails if the data is not valid RESP.
-    pub(super) async fn next(&mut self, max_wait: Duration) -> Outcome<Arrival> {
+    pub(crate) async fn next(&mut self, max_wait: Duration) -> Outcome<Arrival> {
         self.client.next(max_wait).await
     }
 
     /// Pipelines `requests` and returns the outcome of the last. Earlier replies are discarded.
-    pub(super) async fn pipeline(&mut self, requests: &[Words], max_wait: Duration) -> Response {
+    pub(crate) async fn pipeline(&mut self, requests: &[Words], max_wait: Duration) -> Response {
         let mut bytes = Vec::new();
         for words in requests {
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             bytes.extend(encode(&words));
         }
         let lost = |text: String| Response::Unknown { text, is_usable: false };
-        if let Err(failure) = self.client.send(&bytes).await {
-            return lost(failure.to_string());
+        let closed = Response::Closed { may_have_effect: true };
+        if self.client.send(&bytes).await.is_err() {
+            return closed;
         }
         let mut last = lost("nothing was asked".to_owned());
         for _ in requests {
             last = match self.client.next(max_wait).await {
                 Ok(Arrival::Reply(reply)) => classify_reply(reply),
-                Ok(Arrival::Closed) => return lost("the connection ended".to_owned()),
+                Ok(Arrival::Closed) => return closed,
                 Ok(Arrival::Nothing) => return lost(format!("no reply within {max_wait:?}")),
                 Err(failure) => return lost(failure.to_string()),
             };
@@ -107,7 +110,7 @@ impl NodeConn {
     }
 
     /// Sends one request and waits for its outcome.
-    pub(super) async fn call(&mut self, words: Words, max_wait: Duration) -> Response {
+    pub(crate) async fn call(&mut self, words: Words, max_wait: Duration) -> Response {
         self.pipeline(&[words], max_wait).await
     }
 }
@@ -121,6 +124,6 @@ fn classify_reply(reply: Reply) -> Response {
     }
 }
 
-pub(super) fn words(texts: &[&str]) -> Words {
+pub(crate) fn words(texts: &[&str]) -> Words {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }

@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::client_pool::{OPERATION_TIME_MAX, RetiredKey, classify_response, perform};
+use super::client_pool::{RetiredKey, classify_response, perform};
 use super::connection::{NodeConn, Response, words};
 use super::journal::{Journal, operation};
 use super::verdict::VerdictTotals;
@@ -19,7 +19,7 @@ use crate::check::history::Outcome as Known;
 use crate::harness::endpoint::{Endpoint, pick_other};
 use crate::harness::rng::Rng;
 
-/// Delay before a key's final read: longer than any client timeout, and spanning another fault.
+/// Delay before a key's final read, which spans another fault.
 const READ_DELAY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(30));
 /// How long subscribers stay subscribed after a channel's last publish.
 const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(12);
@@ -31,15 +31,25 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Checks keys and accumulates their verdicts.
 #[derive(Debug, Clone)]
-pub(super) struct KeyChecker {
-    pub(super) journal: Arc<Journal>,
-    pub(super) sum: Arc<Mutex<VerdictTotals>>,
+pub(crate) struct KeyChecker {
+    pub(crate) journal: Arc<Journal>,
+    sum: Arc<Mutex<VerdictTotals>>,
     /// Allows one check at a time, to leave CPU for the cluster.
-    pub(super) permits: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl KeyChecker {
-    pub(super) async fn check(&self, workload: Workload, key: String) {
+    pub(super) fn new(journal: &Arc<Journal>) -> Self {
+        let permits = Arc::new(Semaphore::new(1));
+        Self { journal: Arc::clone(journal), sum: Arc::default(), permits }
+    }
+
+    /// Returns the verdicts of all keys that have been checked.
+    pub(super) fn take_totals(&self) -> VerdictTotals {
+        std::mem::take(&mut self.sum.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) async fn check(&self, workload: Workload, key: String) {
         let Ok(_permit) = self.permits.acquire().await else { return };
         let lines = self.journal.take(workload, &key);
         let task = tokio::task::spawn_blocking(move || super::verdict::check_key(workload, &lines));
@@ -99,11 +109,11 @@ async fn retire(
     }
     pool.unpublish(&key);
     let delay = if is_channel { CHANNEL_CHECK_DELAY } else { delay };
-    if !pause(delay.max(OPERATION_TIME_MAX), &stop).await {
+    if !pause(delay, &stop).await {
         return;
     }
-    // A subscriber on a paused node may still have messages queued.
-    while !checker.journal.subscribed(&key).is_empty() {
+    // A client may still wait for its reply, and a subscriber on a paused node for its messages.
+    while Arc::strong_count(&key) > 1 || !checker.journal.subscribed(&key).is_empty() {
         if !pause(Duration::from_secs(1), &stop).await {
             return;
         }
@@ -129,7 +139,7 @@ async fn retire(
     if stop.load(Ordering::Relaxed) && conn.is_none() {
         return;
     }
-    checker.check(workload, key.clone()).await;
+    checker.check(workload, key.to_string()).await;
     // Keep the state bounded. A failed delete only leaves the key behind.
     if let Some(mut conn) = conn {
         drop::<Response>(conn.call(words(&["DEL", &key]), REPLY_TIMEOUT).await);

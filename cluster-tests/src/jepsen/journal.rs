@@ -1,15 +1,19 @@
 //! The shared record of a run: IDs, the history of unchecked keys, and statistics.
 //!
 //! The file has the whole history. A key's lines leave memory when it is checked, so memory depends
-//! on the number of live keys.
+//! on the number of live keys. Names that are equal up to a colon count as one key, and so are
+//! checked together.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
+use super::load::Style;
+use super::timings::Timings;
 use super::workload::{UniqueValues, Workload};
 use crate::check::history::{Call, Line, Nanos, Operation, Outcome as Known, Recorder};
 
@@ -19,8 +23,8 @@ const ERRORS_MAX: usize = 20;
 
 /// Operation counts by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Counts {
-    pub(super) ok: u64,
+pub(crate) struct Counts {
+    pub(crate) ok: u64,
     pub(super) failed: u64,
     pub(super) unknown: u64,
 }
@@ -46,20 +50,25 @@ struct State {
     ids: BTreeMap<String, u8>,
     /// Latency histogram of successful operations; see [`bucket`].
     latencies: BTreeMap<u32, u64>,
+    /// A time in which acknowledged writes may be lost.
+    loss_window: Range<Nanos>,
 }
 
 #[derive(Debug)]
-pub(super) struct Journal {
+pub(crate) struct Journal {
     start: Instant,
     pub(super) recorder: Recorder,
-    pub(super) values: UniqueValues,
+    pub(crate) values: UniqueValues,
     clients: AtomicU32,
     keys: AtomicU64,
     state: Mutex<State>,
+    timings: Mutex<Timings>,
+    /// Only scenarios keep timings, because a random run may last for hours.
+    keeps_timings: bool,
 }
 
 impl Journal {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(style: Style) -> Self {
         Self {
             start: Instant::now(),
             // The recorder only writes the file. Unchecked lines are kept in `state`.
@@ -68,7 +77,19 @@ impl Journal {
             clients: AtomicU32::new(0),
             keys: AtomicU64::new(0),
             state: Mutex::default(),
+            timings: Mutex::default(),
+            keeps_timings: style != Style::Restless,
         }
+    }
+
+    pub(crate) fn timings(&self) -> MutexGuard<'_, Timings> {
+        self.timings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Allows the loss of the writes that were acknowledged during `window`. The checkers then treat
+    /// them as unknown, and ignore the reads that may have seen them.
+    pub(crate) fn allow_losses(&self, window: Range<Nanos>) {
+        self.state().loss_window = window;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -76,7 +97,7 @@ impl Journal {
     }
 
     /// Returns the time since the start of the run.
-    pub(super) fn now(&self) -> Nanos {
+    pub(crate) fn now(&self) -> Nanos {
         self.at(Instant::now())
     }
 
@@ -87,18 +108,19 @@ impl Journal {
     }
 
     /// Returns a new unique ID for a client or subscriber.
-    pub(super) fn next_client(&self) -> u32 {
+    pub(crate) fn next_client(&self) -> u32 {
         self.clients.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Returns a new unique key name.
-    pub(super) fn next_key(&self, workload: Workload) -> String {
+    pub(crate) fn next_key(&self, workload: Workload) -> String {
         format!("{workload}-{}", self.keys.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Records a line that belongs to `key`.
     pub(super) fn record_for_key(&self, key: &str, line: Line) {
         self.recorder.record(line.clone());
+        let key = key.split_once(':').map_or(key, |(key, _)| key);
         let mut state = self.state();
         if let Some(lines) = state.keys.get_mut(key) {
             lines.push(line);
@@ -107,7 +129,7 @@ impl Journal {
         }
     }
 
-    pub(super) fn record_op(&self, workload: Workload, record_op: Operation) {
+    pub(crate) fn record_op(&self, workload: Workload, record_op: Operation) {
         let micros = record_op.returned.saturating_sub(record_op.invoked) / 1000;
         {
             let mut state = self.state();
@@ -121,6 +143,9 @@ impl Journal {
                 *state.latencies.entry(bucket(micros)).or_default() += 1;
             }
         }
+        if self.keeps_timings {
+            self.timings().add(&record_op);
+        }
         let key = record_op.key.clone();
         self.record_for_key(&key, Line::Operation(record_op));
     }
@@ -132,7 +157,7 @@ impl Journal {
     }
 
     /// Records an unexpected error, which rejects the run.
-    pub(super) fn record_error(&self, text: String) {
+    pub(crate) fn record_error(&self, text: String) {
         self.recorder.record(Line::Note { at: self.now(), text: text.clone() });
         let mut state = self.state();
         if state.errors.len() < ERRORS_MAX {
@@ -142,7 +167,7 @@ impl Journal {
         }
     }
 
-    pub(super) fn errors(&self) -> Vec<String> {
+    pub(crate) fn errors(&self) -> Vec<String> {
         let state = self.state();
         let more = state.errors_dropped;
         let more = (more > 0).then(|| format!("and {more} more"));
@@ -154,12 +179,12 @@ impl Journal {
     }
 
     /// Returns the slot of the node that has or had this ID.
-    pub(super) fn slot_of(&self, id: &str) -> Option<u8> {
+    pub(crate) fn slot_of(&self, id: &str) -> Option<u8> {
         self.state().ids.get(id).copied()
     }
 
     /// Returns the counts summed over all workloads.
-    pub(super) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         let mut all = Counts::default();
         for counts in self.state().counts.values() {
             all.ok += counts.ok;
@@ -227,7 +252,16 @@ impl Journal {
     /// Removes the lines of `key` and returns them with the relevant global lines, sorted by time.
     pub(super) fn take(&self, workload: Workload, key: &str) -> Vec<Line> {
         let mut state = self.state();
-        let key_lines = state.keys.remove(key).unwrap_or_default();
+        let mut key_lines = state.keys.remove(key).unwrap_or_default();
+        for line in &mut key_lines {
+            if let Line::Operation(operation) = line
+                && operation.is_ok()
+                && state.loss_window.contains(&operation.returned)
+            {
+                let outcome = if operation.call.is_read() { Known::Failed } else { Known::Unknown };
+                operation.outcome = outcome("answered just before a majority died".to_owned());
+            }
+        }
         state.checked.insert(key.to_owned());
         let first = key_lines.iter().map(start_time).min().unwrap_or(0).saturating_sub(LOOKBACK);
         let is_relevant = |line: &&Line| match workload {
@@ -256,7 +290,7 @@ fn start_time(line: &Line) -> Nanos {
     }
 }
 
-pub(super) fn operation(
+pub(crate) fn operation(
     client: u32,
     slot: usize,
     key: &str,

@@ -6,103 +6,124 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedRwLockWriteGuard, mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::client_pool::ClientPool;
+use super::client_pool::{ClientPool, Clients};
 use super::janitor::{self, KeyChecker};
 use super::subscribers;
 use super::workload::Workload;
 use crate::harness::endpoint::Endpoint;
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::Outcome;
 use crate::harness::rng::Rng;
 
 /// Clients per pool, which bounds the concurrency on a key.
 const CLIENTS_PER_POOL: usize = 8;
-/// Client pools per workload, each with its own keys. Enough to reach the rate at 100 ms latency.
-const POOLS: usize = 3;
+/// Restless clients per workload. Enough to reach the rate at 100 ms latency.
+const RESTLESS_CLIENTS: usize = 24;
 /// The send rate as a percentage of the target rate, to make up for time lost to faults.
 const RATE_PERCENT: u32 = 130;
 /// Maximum number of retired keys queued for the janitor.
 const RETIRED_MAX: usize = 4096;
 
+/// How clients react to a fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Style {
+    /// They give up after a few seconds, and move to another node after an error.
+    Restless,
+    /// They wait for each reply, and stay at their node for as long as it runs.
+    Patient,
+    /// Like `Patient`, for planned changes: any error rejects the run, and a command whose
+    /// connection ends without a reply must have had no effect.
+    Strict,
+}
+
+/// What the clients of a run do.
+#[derive(Debug, Clone)]
+pub(crate) struct LoadConfig {
+    pub(super) workloads: Vec<Workload>,
+    /// The number of clients, which is rounded up so that each workload has the same.
+    pub(super) clients: usize,
+    /// Operations a second.
+    pub(super) rate: u32,
+    pub(super) style: Style,
+}
+
+impl LoadConfig {
+    /// Describes the load of a run with random faults.
+    pub(super) fn restless(workloads: &[Workload], rate: u32) -> Self {
+        let clients = workloads.len() * RESTLESS_CLIENTS;
+        Self { workloads: workloads.to_vec(), clients, rate, style: Style::Restless }
+    }
+}
+
 /// The running clients, subscribers and janitor.
 pub(super) struct Load {
     pools: Vec<(Workload, Arc<ClientPool>)>,
-    stop: Arc<AtomicBool>,
+    shared: Arc<Clients>,
     stop_listening: Arc<AtomicBool>,
+    /// The clients, and last the janitor.
     clients: Vec<JoinHandle<()>>,
     subscribers: Vec<JoinHandle<()>>,
-    janitor: JoinHandle<()>,
-}
-
-#[derive(Debug, Clone)]
-pub(super) struct LoadConfig<'a> {
-    pub(super) workloads: &'a [Workload],
-    /// Operations a second.
-    pub(super) rate: u32,
-    pub(super) slots: &'a [usize],
 }
 
 impl Load {
+    /// Starts the clients, whose home nodes are spread over `slots`.
     pub(super) fn start(
-        config: &LoadConfig<'_>,
+        config: &LoadConfig,
+        slots: &[usize],
         checker: &KeyChecker,
         endpoints: &watch::Receiver<Vec<Endpoint>>,
         rng: &mut Rng,
     ) -> Self {
-        let (stop, stop_listening) = (Arc::default(), Arc::default());
+        let per_workload = config.clients.div_ceil(config.workloads.len().max(1));
+        let count = u32::try_from(per_workload * config.workloads.len()).unwrap_or(u32::MAX);
+        let shared = Arc::new(Clients {
+            style: config.style,
+            endpoints: endpoints.clone(),
+            interval: Duration::from_secs(100) * count / config.rate.max(1) / RATE_PERCENT,
+            stop: Arc::default(),
+            gate: Arc::default(),
+        });
         let (retired_tx, retired) = mpsc::channel(RETIRED_MAX);
-        let janitor = janitor::run(
-            checker.clone(),
-            retired,
-            endpoints.clone(),
-            rng.fork(),
-            Arc::clone(&stop),
-        );
-        let mut load = Self {
-            pools: Vec::new(),
-            clients: Vec::new(),
-            subscribers: Vec::new(),
-            janitor: tokio::spawn(janitor),
-            stop,
-            stop_listening,
-        };
-        let count = config.workloads.len() * POOLS * CLIENTS_PER_POOL;
-        let interval = Duration::from_secs(100) * u32::try_from(count).unwrap_or(u32::MAX)
-            / config.rate.max(1)
-            / RATE_PERCENT;
-        for workload in config.workloads {
-            for _ in 0..POOLS {
+        let mut pools = Vec::new();
+        let mut clients = Vec::new();
+        let mut homes = slots.iter().copied().cycle();
+        for workload in &config.workloads {
+            for first in (0..per_workload).step_by(CLIENTS_PER_POOL) {
                 let pool = ClientPool::new(*workload, &checker.journal, retired_tx.clone());
-                for _ in 0..CLIENTS_PER_POOL {
-                    let home = load.clients.len() % config.slots.len().max(1);
-                    let home = config.slots.get(home).copied().unwrap_or(1);
-                    let client_rng = rng.fork();
-                    load.clients.push(pool.spawn_client(
-                        home,
-                        endpoints.clone(),
-                        interval,
-                        &load.stop,
-                        client_rng,
-                    ));
+                for home in homes.by_ref().take(CLIENTS_PER_POOL.min(per_workload - first)) {
+                    clients.push(pool.spawn_client(home, &shared, rng.fork()));
                 }
-                load.pools.push((*workload, pool));
+                pools.push((*workload, pool));
             }
         }
+        let stop = Arc::clone(&shared.stop);
+        let janitor = janitor::run(checker.clone(), retired, endpoints.clone(), rng.fork(), stop);
+        clients.push(tokio::spawn(janitor));
+        let mut load = Self {
+            pools,
+            shared,
+            stop_listening: Arc::default(),
+            clients,
+            subscribers: Vec::new(),
+        };
         let channels: Vec<_> = load.pools(Workload::PubSub).map(|pool| pool.keys()).collect();
-        for slot in config.slots.iter().filter(|_| !channels.is_empty()) {
-            let (endpoints, channels) = (endpoints.clone(), channels.clone());
-            let stop = &load.stop_listening;
+        for slot in slots.iter().filter(|_| !channels.is_empty()) {
             load.subscribers.push(subscribers::start(
                 *slot,
                 &checker.journal,
-                endpoints,
-                channels,
-                stop,
+                endpoints.clone(),
+                channels.clone(),
+                &load.stop_listening,
             ));
         }
         load
+    }
+
+    /// Waits for the operations in flight, and holds the clients until the guard is dropped.
+    pub(super) async fn pause(&self) -> OwnedRwLockWriteGuard<()> {
+        Arc::clone(&self.shared.gate).write_owned().await
     }
 
     /// Stops the clients and waits for their last operations. Subscribers keep running.
@@ -110,12 +131,8 @@ impl Load {
     /// # Errors
     /// When a task panicked.
     pub(super) async fn stop_clients(&mut self) -> Outcome {
-        self.stop.store(true, Ordering::Relaxed);
-        for client in self.clients.drain(..) {
-            client.await.map_err(|error| Failure::new(format!("a client broke: {error}")))?;
-        }
-        let result = (&mut self.janitor).await;
-        result.map_err(|error| Failure::new(format!("the janitor broke: {error}")))
+        self.shared.stop.store(true, Ordering::Relaxed);
+        join_all(&mut self.clients).await
     }
 
     pub(super) fn pools(&self, workload: Workload) -> impl Iterator<Item = &Arc<ClientPool>> {
@@ -127,12 +144,15 @@ impl Load {
     ///
     /// # Errors
     /// When a task panicked.
-    pub(super) async fn stop_listening(self) -> Outcome {
+    pub(super) async fn stop_listening(&mut self) -> Outcome {
         self.stop_listening.store(true, Ordering::Relaxed);
-        for subscriber in self.subscribers {
-            let ended = subscriber.await;
-            ended.map_err(|error| Failure::new(format!("a subscriber broke: {error}")))?;
-        }
-        Ok(())
+        join_all(&mut self.subscribers).await
     }
+}
+
+async fn join_all(tasks: &mut Vec<JoinHandle<()>>) -> Outcome {
+    for task in tasks.drain(..) {
+        task.await?;
+    }
+    Ok(())
 }

@@ -4,20 +4,22 @@
 //! are reported.
 //!
 //! ```text
-//! run ── load ── client_pool ── connection ── the nodes' Redis ports, or an embedded node
-//!  │      │        │
-//!  │      │        └─ journal ─ history file; the lines of keys that are not checked yet
-//!  │      ├─ subscribers ─┘
-//!  │      └─ janitor ─────── judges keys that have seen enough, and deletes them
-//!  ├─ nemesis ── faults      monitor ── leaders, processes, a line every five seconds
-//!  ├─ finals ── last reads and messages at every node
-//!  └─ audit ─── the logs on the disks
+//! random_faults ── nemesis      plan ── a scenario's steps
+//!  └────────────┬────────────────┘
+//!              run ── load ── client_pool ── connection ── a Redis port, or an embedded node
+//!               │      │        └─ journal ─ history file; the lines of keys not checked yet
+//!               │      ├─ subscribers ─┘
+//!               │      └─ janitor ─ judges keys that have seen enough, and deletes them
+//!               ├─ monitor ─ leaders, processes, a line every five seconds
+//!               ├─ finals ── last reads and messages at every node
+//!               └─ conclusion ─ the verdict and the report
 //! ```
 
 mod all;
 mod audit;
 mod calls;
 mod client_pool;
+mod conclusion;
 mod connection;
 mod finals;
 mod janitor;
@@ -25,9 +27,12 @@ mod journal;
 mod load;
 mod monitor;
 pub mod nemesis;
+mod plan;
+mod random_faults;
 mod run;
 mod samples;
 mod subscribers;
+mod timings;
 mod verdict;
 mod workload;
 
@@ -35,11 +40,20 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+pub(crate) use self::client_pool::classify_response;
+pub(crate) use self::connection::{NodeConn, words};
+pub(crate) use self::janitor::KeyChecker;
+pub(crate) use self::journal::operation;
+use self::load::LoadConfig;
+pub(crate) use self::load::Style;
 use self::nemesis::Family;
-use self::run::Setup;
+pub(crate) use self::plan::Plan;
+use self::random_faults::Options;
+pub(crate) use self::run::{Run, SETTLE_DEADLINE};
+pub(crate) use self::subscribers::Subscriber;
 use self::verdict::RunStatus;
 pub use self::workload::Workload;
-use crate::harness::failure::Outcome;
+use crate::harness::failure::{Outcome, ensure};
 use crate::harness::network::{self, EnterResult};
 use crate::harness::process::until_signal;
 
@@ -126,16 +140,15 @@ pub struct SoakLine {
 /// # Errors
 /// When the harness fails before it reaches a verdict.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    run::check_nodes(line.nodes)?;
+    check_nodes(line.nodes)?;
     if line.all {
         return all::run(line).await;
     }
-    let setup = Setup {
+    let options = Options {
         family: line.family,
         nodes: line.nodes,
         time: Duration::from_secs_f64(line.minutes * 60.0),
-        rate: line.rate,
-        workloads: line.workloads.clone(),
+        load: LoadConfig::restless(&line.workloads, line.rate),
         rng_seed: line.rng_seed,
         is_durable: !line.in_memory,
         has_embedded: !line.no_embedded,
@@ -145,7 +158,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         is_brief: line.brief,
         audits_logs: line.audit_logs,
     };
-    run_in_namespaces(&setup, line.no_network, line.allow_missing).await
+    run_in_namespaces(&options, line.no_network, line.allow_missing).await
 }
 
 /// Runs for hours, and fails also if memory or disk grow.
@@ -153,13 +166,12 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
 /// # Errors
 /// As [`run`].
 pub async fn soak(line: &SoakLine) -> Outcome<ExitCode> {
-    run::check_nodes(line.nodes)?;
-    let setup = Setup {
+    check_nodes(line.nodes)?;
+    let options = Options {
         family: line.family,
         nodes: line.nodes,
         time: Duration::from_secs_f64(line.hours * 3600.0),
-        rate: line.rate,
-        workloads: Workload::ALL.to_vec(),
+        load: LoadConfig::restless(&Workload::ALL, line.rate),
         rng_seed: line.rng_seed,
         is_durable: true,
         has_embedded: true,
@@ -169,12 +181,12 @@ pub async fn soak(line: &SoakLine) -> Outcome<ExitCode> {
         is_brief: false,
         audits_logs: false,
     };
-    run_in_namespaces(&setup, false, false).await
+    run_in_namespaces(&options, false, false).await
 }
 
 #[expect(clippy::print_stdout, reason = "a tool for a terminal")]
 async fn run_in_namespaces(
-    setup: &Setup,
+    options: &Options,
     no_network: bool,
     allow_missing: bool,
 ) -> Outcome<ExitCode> {
@@ -187,7 +199,7 @@ async fn run_in_namespaces(
             EnterResult::Unsupported(reason) => (None, Some(reason)),
         }
     };
-    let running = Box::pin(run::run(setup, network, missing.as_deref()));
+    let running = Box::pin(random_faults::run(options, network, missing.as_deref()));
     let Ok(report) = until_signal(async { Ok(running.await) }).await else {
         return Ok(RunStatus::Rejected.code());
     };
@@ -197,4 +209,8 @@ async fn run_in_namespaces(
     }
     let is_allowed = report.end == RunStatus::Skipped && allow_missing;
     Ok(if is_allowed { ExitCode::SUCCESS } else { report.end.code() })
+}
+
+fn check_nodes(nodes: usize) -> Outcome {
+    ensure(matches!(nodes, 3 | 5), || format!("{nodes} nodes: there can be 3 or 5"))
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::journal::Journal;
 use crate::check::history::Line;
 use crate::harness::endpoint::Endpoint;
-use crate::harness::process::{ProcessLog, fetch_view};
+use crate::harness::process::{Group, ProcessLog, fetch_view};
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(400);
 const PRINT_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,21 +30,26 @@ impl FaultStatus {
     }
 }
 
-/// Spawns the monitor task, which runs until `stop` is set.
+/// Spawns the monitor task, which runs until `stop` is set. It prints progress if it has a `fault`.
 pub(super) fn watch(
     journal: &Arc<Journal>,
-    endpoints: watch::Receiver<Vec<Endpoint>>,
-    events: ProcessLog,
-    fault: FaultStatus,
+    cluster: &Group,
+    fault: Option<FaultStatus>,
     stop: &Arc<AtomicBool>,
 ) -> JoinHandle<()> {
     let (journal, stop) = (Arc::clone(journal), Arc::clone(stop));
-    let handles = (Arc::clone(&journal), Arc::clone(&stop), endpoints.clone());
+    let (endpoints, events) = (cluster.endpoints(), cluster.process_log());
     tokio::spawn(async move {
         let current = Arc::new(Mutex::new((None, 0)));
-        let leader_task = poll_leader(&journal, &endpoints, &current, &stop);
-        let event_task = poll_processes(&handles.0, &events, &handles.2, &handles.1);
-        tokio::join!(leader_task, event_task, print_progress(&journal, &fault, &current, &stop));
+        tokio::join!(
+            poll_leader(&journal, &endpoints, &current, &stop),
+            poll_processes(&journal, &events, &endpoints, &stop),
+            async {
+                if let Some(fault) = &fault {
+                    print_progress(&journal, fault, &current, &stop).await;
+                }
+            }
+        );
     })
 }
 

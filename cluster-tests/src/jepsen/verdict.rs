@@ -100,7 +100,7 @@ mod tests {
     use crate::check::history::{Answer, Call, Outcome as Known};
 
     fn check_read(read: Option<u64>) -> VerdictTotals {
-        let book = Journal::new();
+        let book = Journal::new(crate::jepsen::Style::Restless);
         let steps = [
             (1, Call::Write(7), (10, 20), Answer::None),
             (2, Call::Read, (30, 40), Answer::Value(read)),

@@ -165,11 +165,11 @@ impl FromStr for Workload {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct UniqueValues(AtomicU64);
+pub(crate) struct UniqueValues(AtomicU64);
 
 impl UniqueValues {
     /// Returns the next value, counting from 1.
-    pub(super) fn fresh(&self) -> u64 {
+    pub(crate) fn fresh(&self) -> u64 {
         self.0.fetch_add(1, Ordering::Relaxed) + 1
     }
 }

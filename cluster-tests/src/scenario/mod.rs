@@ -1,21 +1,26 @@
 //! `scenario NAME`: runs a scripted sequence of events on real processes and checks the outcome.
 //!
+//! Each scenario is a plan of the runner in `jepsen`, which supplies the cluster, the clients and
+//! the checkers. Only `rooms` starts its own processes, because they are hosts of a Rust game.
 //! Exit code 0 means that every round ran and passed.
 
 pub mod bound;
 pub mod durable;
+pub mod failover;
+pub mod fleet;
+pub mod leaves;
 pub mod rendezvous;
 pub mod responders;
+pub mod rolling;
 pub mod rooms;
 pub mod rounds;
-pub mod schedule;
 pub mod slow;
+pub mod survivor;
 pub mod traffic;
 pub mod upgrade;
 
 use std::process::ExitCode;
 
-use self::schedule::{failover, fleet, leaves, rolling, survivor};
 use crate::harness::failure::Outcome;
 use crate::harness::network::Network;
 

@@ -14,9 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
-use crate::harness::process::{
-    Cluster, FORM_DEADLINE, Node as Served, NodeOptions, Signal, wait_for,
-};
+use crate::harness::process::{FORM_DEADLINE, Group, NodeOptions, Settings, wait_for};
+use crate::jepsen::Plan;
 
 /// A silent link must have been declared dead by this time.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,16 +51,20 @@ impl fmt::Display for KillResult {
 /// # Errors
 /// When the nodes do not start.
 pub async fn run(args: &RespondersArgs) -> Outcome<ExitCode> {
-    let cluster = Cluster::start(1).await?;
-    let node = cluster.join_in_process(Config::default()).await?;
-    let mut failures = figures::failed("nobody", ask_nobody(&node, args.nobody).await);
-    let kills = figures::rounds("gone", args.kills, async |number| {
-        let name = format!("victim{number}");
-        kill(&node, &name, &mut cluster.join_embedded(&name).await?).await
+    let first = Plan::new("responders", 1, Settings::default())?.play(async |run| {
+        let cluster = run.cluster();
+        let node = cluster.join_in_process(Config::default()).await?;
+        let failures = figures::failed("nobody", ask_nobody(&node, args.nobody).await);
+        let kills = figures::rounds("gone", args.kills, async |_| {
+            let options = NodeOptions { is_embedded: true, ..NodeOptions::default() };
+            let slot = cluster.join(options).await?;
+            kill(&node, cluster, slot).await
+        });
+        let kills = kills.await;
+        node.leave().await;
+        Ok(failures + kills.failed)
     });
-    failures += kills.await.failed;
-    node.leave().await;
-    drop(cluster);
+    let mut failures = first.await?;
     let kills =
         figures::rounds("gone with the leader", args.leader_kills, async |_| kill_leader().await);
     failures += kills.await.failed;
@@ -102,22 +105,21 @@ async fn ask_nobody(node: &Node, count: usize) -> Outcome {
 
 /// Kills a responder that leads a fresh cluster.
 async fn kill_leader() -> Outcome<KillResult> {
-    let cluster = Cluster::start_with(1, |_, options, _| {
-        options.is_embedded = true;
-        Ok(())
+    let mut plan = Plan::new("responders", 1, Settings::default())?;
+    plan.cluster.options_mut(1).is_embedded = true;
+    let steps = plan.play(async |run| {
+        run.cluster().join(NodeOptions::default()).await?;
+        let node = run.cluster().join_in_process(Config::default()).await?;
+        wait_for("three voters", FORM_DEADLINE, async || {
+            let voters = node.status().voters.len();
+            ensure(voters == 3, || format!("{voters} voters"))
+        })
+        .await?;
+        let result = kill(&node, run.cluster(), 1).await;
+        node.leave().await;
+        result
     });
-    let mut cluster = cluster.await?;
-    let options = NodeOptions { is_embedded: false, ..cluster.join_options("second") };
-    let _second = Served::start(&cluster.program, &options, cluster.folder.path()).await?;
-    let node = cluster.join_in_process(Config::default()).await?;
-    wait_for("three voters", FORM_DEADLINE, async || {
-        let voters = node.status().voters.len();
-        ensure(voters == 3, || format!("{voters} voters"))
-    })
-    .await?;
-    let result = kill(&node, "first", &mut cluster.nodes[0]).await;
-    node.leave().await;
-    let result = result?;
+    let result = steps.await?;
     if result.role == "the leader" { Ok(result) } else { Err(Failure::new("it did not lead")) }
 }
 
@@ -131,8 +133,10 @@ async fn wait_until_held(node: &Node, name: &str, count: usize) -> Outcome {
     .await
 }
 
-/// Kills `program` while it holds a request, and measures how soon the request fails.
-async fn kill(node: &Node, name: &str, program: &mut Served) -> Outcome<KillResult> {
+/// Kills the program in `slot` while it holds a request, and measures how soon the request fails.
+async fn kill(node: &Node, cluster: &mut Group, slot: usize) -> Outcome<KillResult> {
+    let name = &format!("victim{slot}");
+    let program = cluster.node(slot)?;
     let reply = program.client().await?.ask(&format!("RESPOND {name}")).await?;
     ensure(reply.error_text().is_none(), || reply.to_string())?;
     let reachable = wait_until_held(node, name, 0).await;
@@ -145,7 +149,7 @@ async fn kill(node: &Node, name: &str, program: &mut Served) -> Outcome<KillResu
     });
     wait_until_held(node, name, 1).await?;
     let killed = Instant::now();
-    program.process.signal(Signal::Kill)?;
+    cluster.kill(slot).await?;
     let result = timeout(DETECTION_TIMEOUT, pending).await;
     let result = result
         .map_err(|_| Failure::new(format!("nothing was told within {DETECTION_TIMEOUT:?}")))?;

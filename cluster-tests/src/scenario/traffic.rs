@@ -18,11 +18,11 @@ use crate::harness::figures;
 use crate::harness::metrics::Counters;
 use crate::harness::network::{Cut, Network};
 use crate::harness::pace::Pace;
-use crate::harness::process::{Group, Plan};
+use crate::harness::process::{Group, Settings};
 use crate::harness::pushes::{self, PubSubEvent, next_event, subscribe};
 use crate::harness::sequence::SequenceCheck;
+use crate::jepsen::Plan;
 
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before and between measurements.
 const PHASE_GAP: Duration = Duration::from_secs(1);
@@ -56,21 +56,15 @@ pub async fn run(args: &TrafficArgs, network: Option<Network>) -> Outcome {
     if args.nodes < SLOTS.2 + 1 {
         return Err(Failure::new(format!("at least {} nodes are needed", SLOTS.2 + 1)));
     }
-    let mut group = Group::new(Plan { network, ..Plan::default() })?;
-    let result = run_phases(args, &mut group).await;
-    group.with_logs(result)
+    let plan = Plan::new("traffic", args.nodes, Settings { network, ..Settings::default() })?;
+    plan.play(async |run| run_phases(args, run.cluster()).await).await
 }
 
-async fn run_phases(args: &TrafficArgs, group: &mut Group) -> Outcome {
-    group.start(&(1..=args.nodes).collect::<Vec<_>>()).await?;
-    group.settle(3, SETTLE_TIMEOUT).await?;
+async fn run_phases(args: &TrafficArgs, group: &Group) -> Outcome {
     if let Some(network) = group.network() {
         network.count_traffic()?;
     }
-    let endpoint = |slot: usize| {
-        let matching = group.open().into_iter().find(|endpoint| endpoint.slot == slot);
-        matching.ok_or_else(|| Failure::new(format!("n{slot} is not there")))
-    };
+    let endpoint = |slot| group.endpoint(slot);
     let (publisher, first, late) = (endpoint(SLOTS.0)?, endpoint(SLOTS.1)?, endpoint(SLOTS.2)?);
     let meter = Meter { group, args };
     sleep(PHASE_GAP).await;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use cluster_tests::harness::failure::Outcome;
 use cluster_tests::scenario::bound::{BoundData, kill_node};
+use cluster_tests::scenario::failover::kill_once;
 use cluster_tests::scenario::rendezvous::{first_killed, kill_one_of_two, start_and_restart};
-use cluster_tests::scenario::schedule::failover::kill_once;
 
 use crate::CPU_LOCK;
 
@@ -46,12 +46,10 @@ async fn no_acknowledged_write_is_lost_with_the_leader() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
     // A slow machine needs more rounds to check as many writes.
     let (mut rounds, mut total) = (0, 0);
-    while rounds < 2 || total <= 200 {
+    while rounds < 2 || total <= 400 {
         let round = kill_once().await?;
-        let acknowledged: usize = round.records.iter().map(|record| record.times.len()).sum();
-        assert!(acknowledged > 0, "{round}");
         rounds += 1;
-        total += acknowledged;
+        total += round.operations;
     }
     Ok(())
 }

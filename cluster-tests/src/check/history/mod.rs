@@ -374,6 +374,16 @@ impl Operation {
         matches!(self.outcome, Outcome::Failed(_))
     }
 
+    /// Returns `true` if the operation succeeded, and a majority of the voters must have agreed to
+    /// it. A comparison that fails may end before its write, and messages bypass the log.
+    #[must_use]
+    pub const fn is_logged_write(&self) -> bool {
+        match (&self.call, self.answer()) {
+            (Call::Cas { .. }, Some(Answer::Yes(false))) | (Call::Publish { .. }, _) => false,
+            (call, answer) => answer.is_some() && !call.is_read(),
+        }
+    }
+
     /// Returns the latest time at which the operation can take effect: unbounded unless it is ok.
     #[must_use]
     pub const fn effective_by(&self) -> Nanos {

@@ -4,16 +4,12 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Node, NodeOptions, binary, free_addresses, keygen, wait_for};
+use super::{FORM_DEADLINE, Node, NodeOptions, binary, free_addresses, keygen, wait_for};
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
-
-/// How long a cluster may take to form, on a machine that is busy with other things.
-pub const FORM_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A running cluster.
 #[derive(Debug)]

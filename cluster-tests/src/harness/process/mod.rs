@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
-pub use cluster::{Cluster, FORM_DEADLINE};
+pub use cluster::Cluster;
 pub use event_log::ProcessLog;
-pub use group::{Group, NodeOverrides, Plan};
+pub use group::{Discovery, FORM_DEADLINE, Group, Settings};
 pub use quorate::{Node, NodeOptions, binary, http_get, keygen, status};
 pub use redis::{RedisServer, redis_server};
 #[cfg(windows)]

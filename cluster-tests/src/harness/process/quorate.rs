@@ -14,6 +14,7 @@ use super::{Process, wait_for};
 use crate::harness::client::Client;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
+use crate::harness::network::Network;
 
 /// Finds the `quorate` program beside this test program, and builds it if it is missing or out of
 /// date. `QUORATE_BIN` names another one.
@@ -124,6 +125,16 @@ pub struct NodeOptions {
     pub data_max: Option<u64>,
     /// Whether to run `cluster-tests embedded` instead of `quorate serve`.
     pub is_embedded: bool,
+    /// Another program to run, with the arguments that come before the flags.
+    pub program: Option<(PathBuf, Vec<String>)>,
+    /// `--data-dir`
+    pub data_folder: Option<PathBuf>,
+    /// Whether the node has no data folder, even in a durable cluster.
+    pub is_in_memory: bool,
+    /// The value of `QUORATE_COPY`.
+    pub copy: Option<String>,
+    /// The slot whose network namespace the node runs in.
+    pub namespace: Option<usize>,
 }
 
 impl NodeOptions {
@@ -139,15 +150,16 @@ impl NodeOptions {
 
     /// Passes `folder` as `--data-dir`.
     pub fn set_data_dir(&mut self, folder: &Path) {
-        self.extra_args.extend(["--data-dir".to_owned(), folder.display().to_string()]);
+        self.data_folder = Some(folder.to_owned());
     }
 
     /// Returns the command-line arguments.
     #[must_use]
     pub fn arguments(&self) -> Vec<String> {
         let verb = if self.is_embedded { "embedded" } else { "serve" };
-        let mut line: Vec<String> = [verb, "--name", &self.name].map(Into::into).to_vec();
+        let mut line = self.program.clone().map_or_else(|| vec![verb.to_owned()], |it| it.1);
         let mut add = |flag: &str, value: String| line.extend([flag.to_owned(), value]);
+        add("--name", self.name.clone());
         let listen =
             self.listen.map_or_else(|| "127.0.0.1:0".to_owned(), |listen| listen.to_string());
         add("--listen", listen);
@@ -159,6 +171,9 @@ impl NodeOptions {
         }
         if let Some(file) = &self.secret_file {
             add("--secret-file", file.display().to_string());
+        }
+        if let Some(folder) = &self.data_folder {
+            add("--data-dir", folder.display().to_string());
         }
         add("--resp", self.resp.clone().unwrap_or_else(|| "127.0.0.1:0".into()));
         add("--http", self.http.clone().unwrap_or_else(|| "127.0.0.1:0".into()));
@@ -189,9 +204,19 @@ impl Node {
     /// When the program cannot be started.
     pub fn spawn(program: &Path, options: &NodeOptions, folder: &Path) -> Outcome<Process> {
         let current_exe = std::env::current_exe()?;
-        let program = if options.is_embedded { &current_exe } else { program };
-        let mut command = super::command(program, options.files_max, options.data_max);
+        let program = match &options.program {
+            Some((other, _)) => other,
+            None if options.is_embedded => &current_exe,
+            None => program,
+        };
+        let mut command = match options.namespace {
+            Some(slot) => Network::command(slot, program),
+            None => super::command(program, options.files_max, options.data_max),
+        };
         command.args(options.arguments()).envs(&options.environment).current_dir(folder);
+        command.envs(options.copy.iter().map(|copy| ("QUORATE_COPY", copy)));
+        // The embedding program uses glibc's allocator, which retains less with one arena.
+        command.envs(options.is_embedded.then_some(("MALLOC_ARENA_MAX", "1")));
         Process::start(&options.name, command, folder)
     }
 

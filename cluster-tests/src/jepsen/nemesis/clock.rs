@@ -166,7 +166,7 @@ async fn restart_with(
     if env.group.pid(slot).is_some() {
         env.group.leave(&[slot]).await?;
     }
-    env.group.overrides_mut(slot).environment = environment;
+    env.group.options_mut(slot).environment = environment;
     start_staggered(env, &[slot]).await
 }
 
@@ -266,7 +266,7 @@ impl Injector for Clock {
     async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
         for slot in env.serving_slots() {
             shift(env, slot, 0)?;
-            env.group.overrides_mut(slot).environment = node_faketime_vars(env, slot)?;
+            env.group.options_mut(slot).environment = node_faketime_vars(env, slot)?;
         }
         Ok(())
     }

@@ -53,9 +53,9 @@ impl FaultEnv {
         self.added = vec![RIVAL, SPARE, LIGHT_SLOT];
         let replicas = (self.slots.len() + 1).to_string();
         for slot in all_slots(self).into_iter().chain(self.added.clone()) {
-            let overrides = self.group.overrides_mut(slot);
-            overrides.is_in_memory = slot >= SPARE;
-            overrides.copy = Some(match slot {
+            let options = self.group.options_mut(slot);
+            options.is_in_memory = slot >= SPARE;
+            options.copy = Some(match slot {
                 RIVAL => "always".to_owned(),
                 LIGHT_SLOT => "never".to_owned(),
                 _ => replicas.clone(),
@@ -97,9 +97,9 @@ impl FaultEnv {
         } else {
             self.group.leave(&[RIVAL]).await?;
         }
-        let copy = &mut self.group.overrides_mut(RIVAL).copy;
+        let copy = &mut self.group.options_mut(RIVAL).copy;
         *copy = Some(if copy.as_deref() == Some("never") { "always" } else { "never" }.to_owned());
-        self.group.start(&[RIVAL]).await?;
+        self.group.start_nodes(&[RIVAL]).await?;
         await_voters(self).await
     }
 

@@ -66,7 +66,7 @@ async fn join(env: &mut FaultEnv, count: usize) -> Outcome<Vec<usize>> {
     for slot in &free {
         wipe(env, *slot)?;
     }
-    env.group.start(&free).await?;
+    env.group.start_nodes(&free).await?;
     await_voters(env).await?;
     Ok(free)
 }
@@ -155,7 +155,7 @@ impl Membership {
             wipe(env, *slot)?;
         }
         if !missing.is_empty() {
-            env.group.start(&missing).await?;
+            env.group.start_nodes(&missing).await?;
             await_voters(env).await?;
         }
         for slot in live {

@@ -30,6 +30,7 @@ pub use clock::{faketime_vars, set_wall_clock};
 pub use family::Family;
 pub use light::{LIGHT_SLOT, RoleStats};
 pub use modes::{Count, Fault, FaultStats, FaultStatus, Mode};
+pub(crate) use recovery::{await_writes, write_until_exit};
 
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Group, wait_for};
@@ -62,9 +63,10 @@ pub struct FaultEnv {
 }
 
 impl FaultEnv {
-    /// Creates an environment with no faults recorded.
+    /// Creates an environment of `nodes` nodes, with no faults recorded.
     #[must_use]
-    pub fn new(group: Group, slots: Vec<usize>, rng: Rng, abilities: Abilities) -> Self {
+    pub fn new(group: Group, nodes: usize, rng: Rng, abilities: Abilities) -> Self {
+        let slots = (1..=nodes).collect();
         let (added, roles, modes, unused_modes, volumes) = Default::default();
         Self { group, slots, added, roles, rng, abilities, modes, unused_modes, volumes }
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::FaultEnv;
 use crate::harness::endpoint::{Effect, attempt};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::wait_for;
+use crate::harness::process::{Group, wait_for};
 
 /// Timeout for recovery after a fault. Replacing a dead voter can take ten seconds alone.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,8 +26,17 @@ pub(super) async fn await_recovery(env: &mut FaultEnv) -> Outcome {
             return Err(Failure::new(format!("n{slot} was not started again")));
         }
     }
+    await_writes(&mut env.group).await?;
+    await_voters(env).await
+}
+
+/// Waits until every open endpoint accepts a write.
+///
+/// # Errors
+/// Fails on timeout, or if a process has exited on its own.
+pub(crate) async fn await_writes(cluster: &mut Group) -> Outcome {
     let mut result = Ok(());
-    for endpoint in env.group.open() {
+    for endpoint in cluster.open() {
         let label = format!("a write at n{}", endpoint.slot);
         result = wait_for(&label, RECOVERY_TIMEOUT, || async {
             match attempt(&mut endpoint.open().await?, &[b"SET", PROBE_KEY, b"1"]).await {
@@ -43,9 +52,7 @@ pub(super) async fn await_recovery(env: &mut FaultEnv) -> Outcome {
         }
     }
     // Report an exited process first: it explains a failed write.
-    env.group.ensure_running()?;
-    result?;
-    await_voters(env).await
+    cluster.ensure_running().and(result)
 }
 
 /// Returns how many more of `voters` may fail when `live` of them are alive.
@@ -107,7 +114,7 @@ pub(super) async fn grow_log(env: &FaultEnv, bytes: usize, max_wait: Duration) {
 ///
 /// # Errors
 /// Fails if the node exits without giving a reason.
-pub(super) async fn write_until_exit(
+pub(crate) async fn write_until_exit(
     env: &mut FaultEnv,
     slot: usize,
     bytes: usize,

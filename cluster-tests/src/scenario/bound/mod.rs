@@ -17,9 +17,12 @@ use tokio::time::{Instant, sleep};
 pub use self::state::{BoundData, Visibility};
 use self::watch::Watchers;
 use crate::harness::client::{Arrival, Client, REPLY_DEADLINE, encode};
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
-use crate::harness::process::{Cluster, FORM_DEADLINE, Process, Signal, wait_for};
+use crate::harness::process::{
+    FORM_DEADLINE, Group, NodeOptions, Process, Settings, Signal, wait_for,
+};
+use crate::jepsen::Plan;
 
 /// Timeout for bound state to disappear or reappear.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -152,19 +155,66 @@ async fn write(client: &mut Client, commands: &[Vec<Vec<u8>>]) -> Outcome {
     Ok(())
 }
 
-/// Starts three nodes and writes the unbound state.
-async fn start_cluster() -> Outcome<Cluster> {
-    let cluster = Cluster::start(3).await?;
-    let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
-    write(&mut node.client().await?, &BoundData::unbound_writes()).await?;
-    Ok(cluster)
+/// Takes `steps` on three nodes that have the unbound state.
+async fn on_cluster(steps: impl AsyncFnOnce(&mut Group) -> Outcome<Round>) -> Outcome<Round> {
+    let round = Plan::new("bound", 3, Settings::default())?.play(async |run| {
+        write(&mut run.cluster().node(1)?.client().await?, &BoundData::unbound_writes()).await?;
+        steps(run.cluster()).await
+    });
+    round.await
 }
 
-/// Returns the RESP addresses of all nodes except the one at `index`.
-fn other_addresses(cluster: &Cluster, index: usize) -> Vec<SocketAddr> {
-    let mut addresses = cluster.resp();
-    addresses.remove(index);
-    addresses
+/// A node that holds bound state, and the readers at the other nodes.
+struct Holder {
+    slot: usize,
+    role: &'static str,
+    client: Client,
+    watchers: Watchers,
+}
+
+impl Holder {
+    /// Binds `data` at the leader or at a follower, depending on `number`.
+    async fn choose(cluster: &Group, data: BoundData, number: usize) -> Outcome<Self> {
+        let slot = (cluster.leader().await? - 1 + number) % 3 + 1;
+        let role = if number.is_multiple_of(3) { "the leader" } else { "a follower" };
+        Self::at(cluster, data, slot, role).await
+    }
+
+    async fn at(
+        cluster: &Group,
+        data: BoundData,
+        slot: usize,
+        role: &'static str,
+    ) -> Outcome<Self> {
+        let address = cluster.node(slot)?.resp;
+        let client = bind(address, data, "NODE").await?;
+        let others = Vec::from_iter(cluster.resp().into_iter().filter(|other| *other != address));
+        let mut watchers = Watchers::start(&others, data);
+        watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await?;
+        Ok(Self { slot, role, client, watchers })
+    }
+
+    /// Pauses the node for `stall`. Its state must vanish meanwhile, and return afterwards.
+    async fn pause_and_resume(&mut self, cluster: &mut Group, stall: Duration) -> Outcome<Round> {
+        let stopped = Instant::now();
+        cluster.signal(self.slot, Signal::Stop)?;
+        // Defer the error so that the process is always resumed.
+        let gone = self.watchers.await_state(Visibility::Gone, stall).await;
+        tokio::time::sleep_until(stopped + stall).await;
+        let continued = Instant::now();
+        cluster.signal(self.slot, Signal::Cont)?;
+        let gone_after = gone? - stopped;
+        let back = self.watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await? - continued;
+        // The state must stay, and a duplicate event needs time to show.
+        sleep(Duration::from_secs(3)).await;
+        self.watchers.confirm_state(Visibility::Full).await?;
+        Ok(Round {
+            holder: self.role.to_owned(),
+            gone_after,
+            back_after: Some(back),
+            renewal: None,
+        })
+    }
 }
 
 /// Kills the node that holds `data`: the leader or a follower, depending on `number`.
@@ -172,106 +222,69 @@ fn other_addresses(cluster: &Cluster, index: usize) -> Vec<SocketAddr> {
 /// # Errors
 /// Fails if the state does not disappear atomically, or reappears.
 pub async fn kill_node(data: BoundData, number: usize) -> Outcome<Round> {
-    let mut cluster = start_cluster().await?;
-    let leader = cluster.leader().await?;
-    let index = (leader + number) % 3;
-    let addresses = other_addresses(&cluster, index);
-    let Some(node) = cluster.nodes.get_mut(index) else { return Err(Failure::new("no node")) };
-    let _client = bind(node.resp, data, "NODE").await?;
-    let mut watchers = Watchers::start(&addresses, data);
-    watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await?;
-    let killed = Instant::now();
-    node.process.signal(Signal::Kill)?;
-    let gone_after = watchers.await_state(Visibility::Gone, CHANGE_TIMEOUT).await? - killed;
-    // The state must not reappear.
-    sleep(Duration::from_millis(500)).await;
-    watchers.confirm_state(Visibility::Gone).await?;
-    let holder = if index == leader { "the leader" } else { "a follower" };
-    Ok(Round { holder: holder.to_owned(), gone_after, back_after: None, renewal: None })
+    on_cluster(async |cluster| {
+        let mut holder = Holder::choose(cluster, data, number).await?;
+        let killed = Instant::now();
+        cluster.kill(holder.slot).await?;
+        let gone = holder.watchers.await_state(Visibility::Gone, CHANGE_TIMEOUT).await?;
+        // The state must not reappear.
+        sleep(Duration::from_millis(500)).await;
+        holder.watchers.confirm_state(Visibility::Gone).await?;
+        let holder = holder.role.to_owned();
+        Ok(Round { holder, gone_after: gone - killed, back_after: None, renewal: None })
+    })
+    .await
 }
 
 async fn kill_client(data: BoundData, number: usize) -> Outcome<Round> {
-    let cluster = start_cluster().await?;
-    let index = number % 3;
-    let Some(node) = cluster.nodes.get(index) else { return Err(Failure::new("no node")) };
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["hold", "--address", &node.resp.to_string()]);
-    command.args(["--bound", &data.keys.to_string()]);
-    let mut holder = Process::start("holder", command, cluster.folder.path())?;
-    await_output(&mut holder, "holding").await?;
-    let mut watchers = Watchers::start(&cluster.resp(), data);
-    watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await?;
-    let killed = Instant::now();
-    holder.signal(Signal::Kill)?;
-    let gone_after = watchers.await_state(Visibility::Gone, CHANGE_TIMEOUT).await? - killed;
-    Ok(Round {
-        holder: format!("a client of n{}", index + 1),
-        gone_after,
-        back_after: None,
-        renewal: None,
+    on_cluster(async |cluster| {
+        let slot = number % 3 + 1;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["hold", "--address", &cluster.node(slot)?.resp.to_string()]);
+        command.args(["--bound", &data.keys.to_string()]);
+        let mut holder = Process::start("holder", command, cluster.folder())?;
+        await_output(&mut holder, "holding").await?;
+        let mut watchers = Watchers::start(&cluster.resp(), data);
+        watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await?;
+        let killed = Instant::now();
+        holder.signal(Signal::Kill)?;
+        let gone_after = watchers.await_state(Visibility::Gone, CHANGE_TIMEOUT).await? - killed;
+        let holder = format!("a client of n{slot}");
+        Ok(Round { holder, gone_after, back_after: None, renewal: None })
     })
+    .await
 }
 
 /// Pauses a node that holds bound state. The client's connection must survive the pause.
 async fn stall_node(data: BoundData, stall: Duration, number: usize) -> Outcome<Round> {
-    let mut cluster = start_cluster().await?;
-    let leader = cluster.leader().await?;
-    let index = (leader + number) % 3;
-    let addresses = other_addresses(&cluster, index);
-    let Some(node) = cluster.nodes.get_mut(index) else { return Err(Failure::new("no node")) };
-    let mut client = bind(node.resp, data, "NODE").await?;
-    let mut watchers = Watchers::start(&addresses, data);
-    let (gone_after, back) = pause_and_resume(&mut node.process, &mut watchers, stall).await?;
-    let reply = client.ask("PING").await?;
-    if reply.error_text().is_some() {
-        return Err(Failure::new(format!("PING after the stall gives {reply}")));
-    }
-    let holder = if index == leader { "the leader" } else { "a follower" };
-    Ok(Round { holder: holder.to_owned(), gone_after, back_after: Some(back), renewal: None })
+    on_cluster(async |cluster| {
+        let mut holder = Holder::choose(cluster, data, number).await?;
+        let round = holder.pause_and_resume(cluster, stall).await?;
+        let reply = holder.client.ask("PING").await?;
+        ensure(reply.error_text().is_none(), || format!("PING after the stall gives {reply}"))?;
+        Ok(round)
+    })
+    .await
 }
 
 /// Pauses a program that embeds a node, binds through the Rust API and prints its events.
 async fn stall_program(data: BoundData, stall: Duration) -> Outcome<Round> {
-    let cluster = start_cluster().await?;
-    let program = cluster.join_embedded("program").await?;
-    let _client = bind(program.resp, data, "NODE").await?;
-    let mut program = program.process;
-    let mut watchers = Watchers::start(&cluster.resp(), data);
-    let times = pause_and_resume(&mut program, &mut watchers, stall).await;
-    let (gone_after, back) = times.map_err(|failure| failure.during(program.output()))?;
-    let output = program.output();
-    let events_named = |prefix: &str| -> Vec<&str> {
-        let events = output.lines().filter_map(|line| line.strip_prefix("event: "));
-        events.filter(|event| event.starts_with(prefix)).collect()
-    };
-    let ([_], [renewal]) = (&events_named("SessionLost")[..], &events_named("SessionRenewed")[..])
-    else {
-        return Err(Failure::new(format!("the program was not told once of each:\n{output}")));
-    };
-    let (holder, renewal) = ("a program".to_owned(), (*renewal).to_owned());
-    Ok(Round { holder, gone_after, back_after: Some(back), renewal: Some(renewal) })
-}
-
-/// Returns the time from the pause until the state is gone, and from the resume until it is back.
-async fn pause_and_resume(
-    process: &mut Process,
-    watchers: &mut Watchers,
-    stall: Duration,
-) -> Outcome<(Duration, Duration)> {
-    watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await?;
-    let stopped = Instant::now();
-    process.signal(Signal::Stop)?;
-    // Defer the error so that the process is always resumed.
-    let gone = watchers.await_state(Visibility::Gone, stall).await;
-    tokio::time::sleep_until(stopped + stall).await;
-    let continued = Instant::now();
-    process.signal(Signal::Cont)?;
-    let gone = gone? - stopped;
-    let back = watchers.await_state(Visibility::Full, CHANGE_TIMEOUT).await? - continued;
-    // The state must stay, and a duplicate event needs time to show.
-    sleep(Duration::from_secs(3)).await;
-    watchers.confirm_state(Visibility::Full).await?;
-    Ok((gone, back))
+    on_cluster(async |cluster| {
+        let slot =
+            cluster.join(NodeOptions { is_embedded: true, ..NodeOptions::default() }).await?;
+        let mut holder = Holder::at(cluster, data, slot, "a program").await?;
+        let round = holder.pause_and_resume(cluster, stall).await?;
+        let output = cluster.node(slot)?.process.output();
+        let events_named = |prefix: &str| -> Vec<&str> {
+            let events = output.lines().filter_map(|line| line.strip_prefix("event: "));
+            events.filter(|event| event.starts_with(prefix)).collect()
+        };
+        match (&events_named("SessionLost")[..], &events_named("SessionRenewed")[..]) {
+            ([_], [renewal]) => Ok(Round { renewal: Some((*renewal).to_owned()), ..round }),
+            _ => Err(Failure::new(format!("the program was not told once of each:\n{output}"))),
+        }
+    })
+    .await
 }
 
 /// Waits until the program has printed `word`.

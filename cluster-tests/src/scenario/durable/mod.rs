@@ -5,8 +5,7 @@
 
 mod damage;
 
-use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -17,12 +16,18 @@ use self::damage::{Damage, KINDS};
 use crate::harness::disks;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
-use crate::harness::load::{self, Record, Writers};
-use crate::harness::process::{Cluster, Node, NodeOptions, Process, Signal, wait_for};
+use crate::harness::process::{Group, Settings, wait_for};
+use crate::harness::reply::Reply;
+use crate::jepsen::nemesis::write_until_exit;
+use crate::jepsen::{Plan, Run, Style};
 
 /// Timeout for a node to become ready or to exit with an error.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-const IDS_PER_ROUND: usize = 1000;
+/// Snapshots every 64 KiB of log, so that kills and damage also hit snapshots.
+const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"64 KiB\"\n";
+const SLOTS: [usize; 3] = [1, 2, 3];
+/// How many elements a node alone appends before its snapshots, and again after them.
+const APPENDS: usize = 100;
 
 /// Command-line arguments.
 #[derive(Debug, Args)]
@@ -39,22 +44,9 @@ pub struct DurableArgs {
     /// How many times the power is cut; needs root and loop devices
     #[arg(long, default_value_t = 5)]
     power: usize,
-    /// Clients per node, each with one write in flight
+    /// Clients per node, each with up to 260 operations a second
     #[arg(long, default_value_t = 4)]
     writers: usize,
-}
-
-#[derive(Debug, Clone)]
-struct Round {
-    writes: String,
-    restart_time: Duration,
-}
-
-impl fmt::Display for Round {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let up = figures::text(self.restart_time);
-        write!(f, "serving again {up} after the start, {}, none lost", self.writes)
-    }
 }
 
 /// Runs all parts and prints their results.
@@ -64,20 +56,21 @@ impl fmt::Display for Round {
 pub async fn run(args: &DurableArgs) -> Outcome<ExitCode> {
     let mut failures = 0;
     if args.rounds > 0 {
-        failures += kill_rounds(args, "all killed", args.rounds, None).await?;
+        let name = "all killed";
+        failures += figures::failed(name, kill_rounds(args, name, args.rounds, None).await);
     }
     if args.damages > 0 {
         failures += figures::failed("damage to one of three", damage_one_of_three(args).await);
         failures += figures::failed("damage to a node alone", damage_a_node_alone(args).await);
     }
-    if args.full > 0 {
-        let full = figures::rounds("disk full", args.full, async |_| full_disk(args).await).await;
-        failures += full.failed;
-    }
+    failures +=
+        figures::rounds("disk full", args.full, async |_| full_disk(args).await).await.failed;
     if args.power > 0 {
         match disks::Image::create(1024 * 1024 * 1024).await {
             Ok(image) => {
-                failures += kill_rounds(args, "power cut", args.power, Some(&image)).await?
+                let name = "power cut";
+                let rounds = kill_rounds(args, name, args.power, Some(&image)).await;
+                failures += figures::failed(name, rounds);
             }
             Err(reason) => figures::skipped(format!(
                 "power cuts, because no file system can be made: {reason}"
@@ -87,38 +80,9 @@ pub async fn run(args: &DurableArgs) -> Outcome<ExitCode> {
     Ok(figures::exit_code(failures))
 }
 
-/// Snapshots every 64 KiB of log, so that kills and damage also hit snapshots.
-const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"64 KiB\"\n";
-
-/// Starts nodes that keep their data in `folder`, or by default in the cluster's folder.
-async fn start_durable(count: usize, folder: Option<&Path>) -> Outcome<Cluster> {
-    Cluster::start_with(count, |index, options, root| {
-        options.set_data_dir(&data_dir(folder.unwrap_or(root), index));
-        options.configure(root, CONFIG)
-    })
-    .await
-}
-
-fn data_dir(folder: &Path, index: usize) -> PathBuf {
-    folder.join(format!("data{}", index + 1))
-}
-
-fn ids(cluster: &Cluster) -> Vec<String> {
-    cluster.nodes.iter().map(|node| node.id.clone()).collect()
-}
-
-/// Kills all nodes at once and waits for them to exit.
-async fn kill_all(cluster: &mut Cluster) -> Outcome {
-    cluster.nodes.iter_mut().try_for_each(|node| node.process.signal(Signal::Kill))?;
-    for node in &mut cluster.nodes {
-        node.process.wait(START_TIMEOUT).await?;
-    }
-    Ok(())
-}
-
-/// Reads everything back through every node.
-async fn check(cluster: &Cluster, records: &[Record]) -> Outcome {
-    load::check(&cluster.endpoints(), records, None).await.map(drop)
+fn plan(nodes: usize, writers: usize) -> Outcome<Plan> {
+    let settings = Settings { durable: true, config: CONFIG.to_owned(), ..Settings::default() };
+    Ok(Plan::new("durable", nodes, settings)?.with_clients(writers * nodes, Style::Patient))
 }
 
 /// Repeatedly kills all three nodes under load. With an `image`, cuts its power first.
@@ -127,41 +91,41 @@ async fn kill_rounds(
     name: &str,
     count: usize,
     image: Option<&disks::Image>,
-) -> Outcome<usize> {
-    let mut cluster = start_durable(3, image.map(disks::Image::folder)).await?;
-    let (first, mut all) = (ids(&cluster), Vec::new());
-    let rounds = figures::rounds(name, count, async |number| {
-        let load = Writers::at(&cluster.endpoints(), args.writers, number * IDS_PER_ROUND);
-        // Vary the delay from 0.3 to 1.2 s to hit every stage of logging and snapshotting.
-        sleep(Duration::from_millis(300 + (number as u64 * 373) % 900)).await;
+) -> Outcome {
+    let mut plan = plan(3, args.writers)?;
+    for slot in SLOTS {
+        let folder = image.map(|image| image.folder().join(format!("data{slot}")));
+        plan.cluster.options_mut(slot).data_folder = folder;
+    }
+    let ids = |cluster: &Group| Vec::from_iter(cluster.nodes().map(|node| node.id.clone()));
+    let restart = async |cluster: &mut Group| {
+        let first = ids(cluster);
         image.map_or(Ok(()), disks::Image::cut_power)?;
-        kill_all(&mut cluster).await?;
-        let records = load.finish().await;
-        cluster.nodes.clear();
+        cluster.kill_all(&SLOTS).await?;
         if let Some(image) = image {
-            wait_for("the file system to come back", START_TIMEOUT, || async { image.remount() })
-                .await?;
+            wait_for("the file system", START_TIMEOUT, || async { image.remount() }).await?;
         }
         let start = Instant::now();
-        cluster.restart().await?;
-        let restart_time = start.elapsed();
-        ensure(ids(&cluster) == first, || format!("ids {first:?} became {:?}", ids(&cluster)))?;
-        check(&cluster, &records).await?;
-        let writes = load::summary(&records);
-        all.extend(records);
-        Ok(Round { writes, restart_time })
-    })
-    .await;
-    rounds.figure(&format!("{name}: from the start until all serve"), |round| {
-        Some(round.restart_time)
-    });
-    Ok(rounds.failed + figures::failed(&format!("{name}, at the end"), check(&cluster, &all).await))
+        cluster.start_nodes(&SLOTS).await?;
+        ensure(ids(cluster) == first, || format!("ids {first:?} became {:?}", ids(cluster)))?;
+        Ok(start.elapsed())
+    };
+    let steps = async |run: &mut Run| {
+        let mut times = Vec::new();
+        for number in 1..=count as u64 {
+            // Vary the delay from 0.3 to 1.2 s to hit every stage of logging and snapshotting.
+            run.work_for(Duration::from_millis(300 + (number * 373) % 900)).await?;
+            times.push(run.disturb(name, &restart).await?);
+        }
+        Ok(times)
+    };
+    figures::spread(&format!("{name}: from the start until all serve"), plan.play(steps).await?);
+    Ok(())
 }
 
 /// Writes enough for some snapshots, and a little more.
-async fn fill(cluster: &Cluster) -> Outcome {
-    let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
-    let (mut client, value) = (node.client().await?, vec![b'f'; 4096]);
+async fn fill(cluster: &Group) -> Outcome {
+    let (mut client, value) = (cluster.node(1)?.client().await?, vec![b'f'; 4096]);
     for number in 0..50 {
         let key = format!("fill{}", number % 4);
         client.call(&[b"SET", key.as_bytes(), &value]).await?;
@@ -172,28 +136,35 @@ async fn fill(cluster: &Cluster) -> Outcome {
 
 /// Damages each file of one node in turn, while two other nodes keep intact copies.
 async fn damage_one_of_three(args: &DurableArgs) -> Outcome {
-    let mut cluster = start_durable(3, None).await?;
-    let folder = data_dir(cluster.folder.path(), 0);
-    let mut all = Vec::new();
-    let mut number = 0;
-    for kind in KINDS.into_iter().take(args.damages) {
-        for index in 0.. {
-            number += 1;
-            let load = Writers::at(&cluster.endpoints(), args.writers, number * IDS_PER_ROUND);
-            fill(&cluster).await?;
-            all.extend(load.finish().await);
-            kill_all(&mut cluster).await?;
-            let label = damage_file(&folder, index, kind)?;
-            let Some(label) = label else {
-                cluster.restart().await?;
-                break;
-            };
-            let outcome = start_damaged(&mut cluster, &folder, &all).await;
-            let summary = outcome.map_err(|failure| failure.during(&label))?;
-            figures::note(format!("damage to one of three: {label}: {summary}"));
+    let damage = async |cluster: &mut Group, index, kind| {
+        fill(cluster).await?;
+        cluster.kill_all(&SLOTS).await?;
+        let folder = cluster.data_folder(1);
+        let Some(label) = damage_file(&folder, index, kind)? else {
+            return cluster.start_nodes(&SLOTS).await.map(|()| false);
+        };
+        cluster.start_nodes(&SLOTS[1..]).await?;
+        let refusal = start_damaged(cluster).await.map_err(|it| it.during(&label))?;
+        if refusal.is_some() {
+            std::fs::remove_dir_all(folder)?;
+            cluster.start_nodes(&[1]).await?;
         }
-    }
-    Ok(())
+        let summary = refusal.unwrap_or_else(|| "it came back".to_owned());
+        figures::note(format!("damage to one of three: {label}: {summary}"));
+        Ok(true)
+    };
+    let steps = async |run: &mut Run| {
+        for kind in KINDS.into_iter().take(args.damages) {
+            for index in 0.. {
+                run.work_for(Duration::ZERO).await?;
+                if !run.disturb("damage", async |it| damage(it, index, kind).await).await? {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    };
+    plan(3, args.writers)?.play(steps).await
 }
 
 /// Damages the file at `index` and describes the damage. Returns `None` past the last file.
@@ -208,147 +179,73 @@ fn damage_file(folder: &Path, index: usize, kind: Damage) -> Outcome<Option<Stri
     Ok(Some(format!("{name}: {kind}{effect}")))
 }
 
-/// Starts the two intact nodes, then the damaged one. If that exits, it is wiped and restarted.
-async fn start_damaged(cluster: &mut Cluster, folder: &Path, all: &[Record]) -> Outcome<String> {
-    let options = cluster.options.clone();
-    cluster.nodes.clear();
-    let spawn =
-        |options: &NodeOptions| Node::spawn(&cluster.program, options, cluster.folder.path());
-    let [damaged, intact @ ..] = &options[..] else { return Err(Failure::new("no nodes")) };
-    let processes: Vec<Process> = intact.iter().map(spawn).collect::<Outcome<_>>()?;
-    let mut nodes = Vec::new();
-    for process in processes {
-        let node = Node::ready(process, START_TIMEOUT).await?;
-        node.wait_until_serving().await?;
-        nodes.push(node);
-    }
-    let (node, summary) = match await_ready_or_exit(spawn(damaged)?).await? {
-        Ok(node) => (node, "it came back".to_owned()),
-        Err(reason) => {
-            std::fs::remove_dir_all(folder)?;
-            (
-                Node::ready(spawn(damaged)?, START_TIMEOUT).await?,
-                format!("it ended with 1: {reason}"),
-            )
-        }
-    };
-    node.wait_until_serving().await?;
-    nodes.insert(0, node);
-    cluster.nodes = nodes;
-    check(cluster, all).await?;
-    Ok(summary)
-}
-
-/// Waits until a node is ready or exits with code 1. The inner error is its reason.
-async fn await_ready_or_exit(mut process: Process) -> Outcome<Result<Node, String>> {
-    let deadline = Instant::now() + START_TIMEOUT;
-    loop {
-        if let Some(reason) = process.exit_reason()? {
-            return Ok(Err(reason));
-        }
-        if process.output().lines().any(|line| line.starts_with("ready ")) {
-            return Ok(Ok(Node::ready(process, START_TIMEOUT).await?));
-        }
-        if Instant::now() > deadline {
-            let text =
-                format!("neither up nor ended after {START_TIMEOUT:?}; {}", process.log_tail());
-            return Err(Failure::new(text));
-        }
-        sleep(Duration::from_millis(10)).await;
+/// Starts n1, which must either serve or exit with code 1. Returns the reason if it exits.
+async fn start_damaged(cluster: &mut Group) -> Outcome<Option<String>> {
+    let mut process = cluster.spawn(1)?;
+    let start = wait_for("it to serve or to exit", START_TIMEOUT, || {
+        let reason = process.exit_reason().transpose();
+        let is_over = reason.is_some() || process.output().contains("ready ");
+        std::future::ready(ensure(is_over, || process.log_tail()).map(|()| reason))
+    });
+    match start.await?.transpose()? {
+        Some(reason) => Ok(Some(format!("it ended with 1: {reason}"))),
+        None => cluster.adopt(1, process).await.map(|()| None),
     }
 }
 
-/// Damages each file of a single node in turn. Only the most recent writes may be lost.
+/// Damages each file of a single node in turn.
 async fn damage_a_node_alone(args: &DurableArgs) -> Outcome {
     for kind in KINDS.into_iter().take(args.damages) {
         for index in 0.. {
-            let mut cluster = start_durable(1, None).await?;
-            let folder = data_dir(cluster.folder.path(), 0);
-            let load = Writers::at(&cluster.endpoints(), args.writers, 0);
-            fill(&cluster).await?;
-            kill_all(&mut cluster).await?;
-            let records = load.finish().await;
-            let Some(label) = damage_file(&folder, index, kind)? else { break };
-            let Some(options) = cluster.options.first() else { break };
-            let process = Node::spawn(&cluster.program, options, cluster.folder.path())?;
-            let summary = match await_ready_or_exit(process)
-                .await
-                .map_err(|failure| failure.during(&label))?
-            {
-                Err(reason) => format!("it ended with 1: {reason}"),
-                Ok(node) => {
-                    node.wait_until_serving().await.map_err(|failure| failure.during(&label))?;
-                    let lost = lost_tail(&node, &records).await;
-                    let lost = lost.map_err(|failure| failure.during(&label))?;
-                    format!("it came back without the last {lost} of {} writes", total(&records))
-                }
-            };
-            figures::note(format!("damage to a node alone: {label}: {summary}"));
+            let steps = async |run: &mut Run| damage_alone(run.cluster(), index, kind).await;
+            if !plan(1, 0)?.play(steps).await? {
+                break;
+            }
         }
     }
     Ok(())
 }
 
-fn total(records: &[Record]) -> usize {
-    records.iter().map(|record| record.acknowledged.len()).sum()
-}
-
-/// Returns how many acknowledged writes are missing, which must be the last ones of each writer.
-async fn lost_tail(node: &Node, records: &[Record]) -> Outcome<usize> {
-    let (mut client, mut count) = (node.client().await?, 0);
-    for record in records {
-        let lost = record.lost(&mut client).await?;
-        let end = record.acknowledged.len() - lost.len();
-        if record.acknowledged.get(end..) != Some(&lost[..]) {
-            let text = format!("writer {} misses writes that are not its last ones", record.id);
-            return Err(Failure::new(text));
+/// Damages one file of a single node, which may lose only its most recent writes. Returns `false`
+/// past the last file.
+async fn damage_alone(cluster: &mut Group, index: usize, kind: Damage) -> Outcome<bool> {
+    let mut client = cluster.node(1)?.client().await?;
+    let mut appended = Vec::new();
+    for number in 1..=2 * APPENDS {
+        let reply = client.ask(&format!("RPUSH list {number}")).await?;
+        ensure(reply.error_text().is_none(), || reply.to_string())?;
+        appended.push(Reply::Bulk(number.to_string().into_bytes()));
+        if number == APPENDS {
+            fill(cluster).await?;
         }
-        count += lost.len();
-        record.verify_numbers(&mut client, lost.len() + 1).await?;
     }
-    Ok(count)
-}
-
-#[derive(Debug)]
-struct FullDiskRound {
-    reason: String,
-    writes: usize,
-}
-
-impl fmt::Display for FullDiskRound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ended with 1 after {} writes, the others went on: {}", self.writes, self.reason)
-    }
+    cluster.kill(1).await?;
+    let Some(label) = damage_file(&cluster.data_folder(1), index, kind)? else { return Ok(false) };
+    let summary = match start_damaged(cluster).await.map_err(|it| it.during(&label))? {
+        Some(refusal) => refusal,
+        None => {
+            let reply = cluster.node(1)?.client().await?.ask("LRANGE list 0 -1").await?;
+            let kept = reply.elements().filter(|kept| appended.starts_with(kept));
+            let kept = kept.ok_or_else(|| Failure::new(format!("{label}: the list is {reply}")))?;
+            format!("it came back with the first {} of {} writes", kept.len(), appended.len())
+        }
+    };
+    figures::note(format!("damage to a node alone: {label}: {summary}"));
+    Ok(true)
 }
 
 /// Puts one of three nodes on a small disk and writes until the disk is full.
-async fn full_disk(args: &DurableArgs) -> Outcome<FullDiskRound> {
+async fn full_disk(args: &DurableArgs) -> Outcome<String> {
     let small = disks::Tmpfs::mount(disks::SMALL_SIZE)?;
-    let mut cluster = Cluster::start_with(3, |index, options, root| {
-        options.set_data_dir(&data_dir(if index == 0 { small.folder() } else { root }, index));
-        Ok(())
-    })
-    .await?;
-    let load = Writers::at(&cluster.endpoints(), args.writers, 0);
-    let survivors = cluster.endpoints().split_off(1);
-    let mut filler = cluster.nodes.get(1).ok_or_else(|| Failure::new("no node"))?.client().await?;
-    let Some(victim) = cluster.nodes.first_mut() else { return Err(Failure::new("no node")) };
-    let (value, mut writes) = (vec![b'x'; 64 * 1024], 0);
-    let deadline = Instant::now() + Duration::from_secs(60);
-    let reason = loop {
-        if let Some(reason) = victim.process.exit_reason()? {
-            break reason;
-        }
-        if Instant::now() > deadline {
-            let text = format!("still runs after {writes} writes of 64 KiB to a small disk");
-            return Err(Failure::new(text));
-        }
-        // Reuse the keys so that the log grows but the state stays small.
-        let key = format!("filler{}", writes % 8);
-        filler.call(&[b"SET", key.as_bytes(), &value]).await?;
-        writes += 1;
+    let mut plan = plan(3, args.writers)?;
+    // With frequent snapshots, the log would never fill the disk.
+    plan.cluster.settings.config.clear();
+    plan.cluster.options_mut(1).data_folder = Some(small.folder().join("data"));
+    let steps = async |run: &mut Run| {
+        let reason = write_until_exit(&mut run.env, 1, 64 * 1024, Duration::from_secs(60)).await?;
+        let reason = reason.ok_or_else(|| Failure::new("it still runs on its small disk"))?;
+        run.work_for(Duration::ZERO).await?;
+        Ok(format!("it ended with 1, and the others went on: {reason}"))
     };
-    load::recover(&survivors).await?;
-    load::check(&survivors, &load.finish().await, None).await?;
-    Ok(FullDiskRound { reason, writes })
+    plan.play(steps).await
 }

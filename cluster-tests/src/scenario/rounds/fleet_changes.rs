@@ -3,12 +3,10 @@
 //! Voter kills are spaced so that each is replaced before the next: this tests messages, not the
 //! loss of a majority.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::run_state::RunState;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::process::Group;
@@ -29,8 +27,6 @@ pub(super) struct FleetEvents {
     pub(super) joins: usize,
     pub(super) leaves: usize,
     pub(super) kills: usize,
-    /// The ids of nodes that were killed or have left.
-    pub(super) gone: BTreeSet<String>,
 }
 
 impl FleetEvents {
@@ -45,27 +41,27 @@ impl FleetEvents {
     }
 }
 
-/// Varies the fleet around `nodes` until the run stops. The rounds may end one interval after the
-/// first join and kill.
+/// Varies the fleet around `nodes` until `is_done`, and at least until one interval after the first
+/// join and kill.
 ///
 /// # Errors
 /// Fails if no join and kill happen in time, or a node misbehaves.
 pub(super) async fn run(
     group: &mut Group,
     nodes: usize,
-    state: &RunState,
+    is_done: impl Fn() -> bool,
     mut rng: Rng,
 ) -> Outcome<FleetEvents> {
     let mut events = FleetEvents::default();
     let start = Instant::now();
-    let mut next_slot = nodes + 1;
     let mut next_voter = Instant::now() + VOTER_KILL_INTERVAL / 3;
-    while !state.is_over() {
+    loop {
         sleep(rng.between(EVENT_INTERVAL.0, EVENT_INTERVAL.1)).await;
         group.ensure_running()?;
-        if events.has_join_and_kill() {
-            state.end_extension();
-        } else if start.elapsed() > COVERAGE_TIMEOUT {
+        if events.has_join_and_kill() && is_done() {
+            return Ok(events);
+        }
+        if !events.has_join_and_kill() && start.elapsed() > COVERAGE_TIMEOUT {
             return Err(events.coverage_failure());
         }
         let live = group.slots().len();
@@ -85,9 +81,8 @@ pub(super) async fn run(
         let text = if grow {
             // Sometimes start two at once, which must also discover each other.
             let count = 1 + usize::from(rng.below(3) == 0);
-            let slots: Vec<usize> = (next_slot..next_slot + count).collect();
-            next_slot += count;
-            group.start(&slots).await?;
+            let slots = group.new_slots(count);
+            group.start_nodes(&slots).await?;
             events.joins += count;
             format!("started {slots:?}")
         } else if live <= 3 {
@@ -95,9 +90,6 @@ pub(super) async fn run(
         } else {
             let candidates = if is_voter_due { voting } else { non_voting };
             let Some(slot) = rng.pick(&candidates) else { continue };
-            events
-                .gone
-                .extend(open.iter().find(|node| node.slot == slot).map(|node| node.id.clone()));
             if is_voter_due {
                 next_voter = Instant::now() + VOTER_KILL_INTERVAL;
             }
@@ -118,5 +110,4 @@ pub(super) async fn run(
             group.slots().len()
         ));
     }
-    Ok(events)
 }

@@ -3,37 +3,28 @@
 //!
 //! A run that should exercise pruning fails if no channel was pruned and grafted.
 
-mod churn;
 mod fleet_changes;
-mod order;
-mod run_state;
-mod sequence;
-mod tally;
-mod worker;
+mod session;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use self::churn::{ChurnClient, ChurnStats};
 use self::fleet_changes::FleetEvents;
-use self::order::{OrderPair, OrderStats};
-use self::run_state::RunState;
-use self::tally::Tally;
-use self::worker::{Worker, WorkerOptions};
-use crate::harness::failure::{Failure, Outcome};
+use self::session::{Shape, Shared};
+use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures;
 use crate::harness::metrics::Counters;
-use crate::harness::process::{Group, Plan};
-use crate::harness::rng::Rng;
+use crate::harness::process::Settings;
+use crate::jepsen::{Plan, Run};
 
-/// How long background traffic runs before the first round, so that channels get pruned.
-const WARMUP: Duration = Duration::from_secs(3);
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-const LISTENERS_PER_NODE: usize = 4;
+/// How many clients per node make the background traffic.
+const CHURNERS_PER_NODE: usize = 4;
+/// Counts the channels that a node has pruned at a peer, and has grafted again.
+const GRAFTS_METRIC: &str = "quorate_lane_grafts_total";
 
 /// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
@@ -75,14 +66,27 @@ impl RoundsArgs {
         self.nodes.unwrap_or(if self.fleet { 5 } else { 3 })
     }
 
-    /// Returns the name of this kind of run, for reports.
-    fn name(&self) -> &'static str {
-        match (self.fleet, self.churn > 0) {
-            (false, false) => "rounds",
-            (false, true) => "rounds under churn",
-            (true, false) => "rounds in a fleet that comes and goes",
-            (true, true) => "rounds under churn in a fleet that comes and goes",
+    /// Returns `true` if channels must get pruned and grafted.
+    const fn expects_grafts(&self) -> bool {
+        self.churn > 0 || self.fleet
+    }
+
+    /// Returns the shape of each client's sessions.
+    fn shapes(&self) -> Vec<Shape> {
+        let burst_max = if self.expects_grafts() { 14 } else { 0 };
+        let worker = Shape { channels: None, burst_max, interval: Duration::ZERO };
+        let pair = Shape { channels: Some(2), burst_max: 60, interval: Duration::from_millis(60) };
+        let mut shapes = [vec![worker; self.workers], vec![pair; self.pairs]].concat();
+        if self.churn > 0 {
+            let count = self.nodes() * CHURNERS_PER_NODE;
+            let churner = Shape {
+                channels: Some(self.channels.div_ceil(count)),
+                burst_max: 2 * self.publishes.div_ceil(self.churn),
+                interval: Duration::from_secs_f64(count as f64 / self.churn as f64),
+            };
+            shapes.extend(vec![churner; count]);
         }
+        shapes
     }
 
     fn config(&self) -> String {
@@ -102,200 +106,47 @@ impl RoundsArgs {
 /// # Errors
 /// Fails if a message was missed, or the run did not exercise what it should.
 pub async fn run(args: &RoundsArgs) -> Outcome {
-    let mut group = Group::new(Plan { config: args.config(), ..Plan::default() })?;
-    let result = run_rounds(args, &mut group).await;
-    group.with_logs(result)
+    let settings = Settings { config: args.config(), ..Settings::default() };
+    let plan = Plan::new("rounds", args.nodes(), settings)?.with_seed(args.rng_seed);
+    figures::note(format!("seed {}", plan.setup.rng_seed));
+    plan.play(async |run| steps(args, run).await).await
 }
 
-#[derive(Default)]
-struct RunStats {
-    tally: Tally,
-    churn: ChurnStats,
-    order: OrderStats,
-}
-
-async fn run_rounds(args: &RoundsArgs, group: &mut Group) -> Outcome {
-    let mut rng = Rng::new(args.rng_seed);
-    figures::note(format!("seed {}", rng.rng_seed()));
-    group.start(&(1..=args.nodes()).collect::<Vec<_>>()).await?;
-    group.settle(args.nodes().min(3), SETTLE_TIMEOUT).await?;
-    let state = Arc::new(RunState::new(args.rounds, args.channels, args.fleet));
-    let before = Counters::read(&group.open()).await?;
-    let mut tasks = spawn_background(args, group, &state, &mut rng);
-    if args.churn > 0 {
-        sleep(WARMUP).await;
+async fn steps(args: &RoundsArgs, run: &mut Run) -> Outcome {
+    let shared = Arc::new(Shared {
+        checker: run.checker.clone(),
+        endpoints: run.cluster().endpoints(),
+        has_faults: args.fleet,
+        is_over: AtomicBool::default(),
+        rounds: AtomicU64::default(),
+        losses: AtomicU64::default(),
+    });
+    let mut clients = JoinSet::new();
+    for shape in args.shapes() {
+        clients.spawn(session::run_client(Arc::clone(&shared), shape, run.env.rng.fork()));
     }
-    let start = Instant::now();
-    let mut rounds = JoinSet::new();
-    for id in 0..args.workers {
-        let options =
-            WorkerOptions { is_mixed: args.churn > 0 || args.fleet, is_fleet: args.fleet };
-        let worker = Worker {
-            id,
-            options,
-            endpoints: group.endpoints(),
-            state: Arc::clone(&state),
-            rng: rng.fork(),
-            subscribers: BTreeMap::new(),
-            publishers: BTreeMap::new(),
-            tally: Tally::default(),
-        };
-        rounds.spawn(worker.run());
-    }
-    let fleet_rng = rng.fork();
-    let (totals, events) = tokio::join!(
-        async {
-            let mut totals = RunStats::default();
-            while let Some(tally) = rounds.join_next().await {
-                totals.tally.merge(
-                    tally.map_err(|error| Failure::new(format!("a client broke: {error}")))?,
-                );
-            }
-            let elapsed = start.elapsed();
-            state.stop();
-            while let Some(part) = tasks.join_next().await {
-                match part.map_err(|error| Failure::new(format!("a client broke: {error}")))? {
-                    TaskStats::Churn(stats) => totals.churn.merge(stats),
-                    TaskStats::Order(stats) => totals.order.merge(stats),
-                }
-            }
-            Ok::<_, Failure>((totals, elapsed))
-        },
-        async {
-            if !args.fleet {
-                return Ok(FleetEvents::default());
-            }
-            let events = fleet_changes::run(group, args.nodes(), &state, fleet_rng).await;
-            // If the fleet driver fails, further rounds prove nothing.
-            events.inspect_err(|_| state.stop())
+    let journal = &shared.checker.journal;
+    let is_done =
+        || shared.rounds.load(Ordering::Relaxed) >= args.rounds || !journal.errors().is_empty();
+    let events = if args.fleet {
+        let rng = run.env.rng.fork();
+        fleet_changes::run(run.cluster(), args.nodes(), is_done, rng).await
+    } else {
+        while !is_done() {
+            sleep(Duration::from_millis(50)).await;
         }
-    );
-    let (totals, elapsed) = totals?;
-    let after = Counters::read(&group.open()).await?;
-    let counters = CounterSpan { before, after };
-    report_and_check(args, totals, &events?, &counters, elapsed)
-}
-
-enum TaskStats {
-    Churn(ChurnStats),
-    Order(OrderStats),
-}
-
-fn spawn_background(
-    args: &RoundsArgs,
-    group: &Group,
-    state: &Arc<RunState>,
-    rng: &mut Rng,
-) -> JoinSet<TaskStats> {
-    let mut tasks = JoinSet::new();
-    for id in 0..args.pairs {
-        let (endpoints, state, rng) = (group.endpoints(), Arc::clone(state), rng.fork());
-        let pair = OrderPair { id, endpoints, state, rng };
-        tasks.spawn(async { TaskStats::Order(pair.run().await) });
-    }
-    let mut new_client = |id: usize, client_count: usize, rate: usize| ChurnClient {
-        id,
-        endpoints: group.endpoints(),
-        state: Arc::clone(state),
-        rng: rng.fork(),
-        #[expect(clippy::cast_precision_loss, reason = "some thousands")]
-        rate: rate as f64 / client_count.max(1) as f64,
-        client_count,
+        Ok(FleetEvents::default())
     };
-    if args.churn > 0 {
-        let (listeners, publishers) = (args.nodes() * LISTENERS_PER_NODE, args.nodes());
-        for id in 0..listeners {
-            let client = new_client(id, listeners, args.churn);
-            tasks.spawn(async { TaskStats::Churn(client.listen().await) });
-        }
-        for id in 0..publishers {
-            let client = new_client(id, publishers, args.publishes);
-            tasks.spawn(async { TaskStats::Churn(client.publish().await) });
-        }
-    }
-    tasks
-}
-
-/// The counters of the nodes at the beginning and at the end.
-struct CounterSpan {
-    before: Counters,
-    after: Counters,
-}
-
-impl CounterSpan {
-    fn delta(&self, name: &str) -> Option<u64> {
-        self.after.since(&self.before, name)
-    }
-}
-
-fn report_and_check(
-    args: &RoundsArgs,
-    mut totals: RunStats,
-    events: &FleetEvents,
-    counters: &CounterSpan,
-    elapsed: Duration,
-) -> Outcome {
-    let name = args.name();
-    totals.tally.print(name);
-    let seconds = elapsed.as_secs_f64();
-    let ChurnStats { subscribed, unsubscribed, published, received, losses, .. } = &totals.churn;
-    if args.churn > 0 {
-        figures::figure(format!(
-            "{name}: beside them {subscribed} subscribes, {unsubscribed} unsubscribes and {published} messages within \
-             {seconds:.1} s and {} s before, {received} heard in order, {losses} pushes of a loss",
-            WARMUP.as_secs()
-        ));
-    }
-    let OrderStats { runs, received, reported_missing, .. } = &totals.order;
+    shared.is_over.store(true, Ordering::Relaxed);
+    clients.join_all().await;
+    let FleetEvents { joins, leaves, kills } = events?;
+    let [rounds, losses] = [&shared.rounds, &shared.losses].map(|it| it.load(Ordering::Relaxed));
+    let grafts = Counters::read(&run.cluster().open()).await?.get(GRAFTS_METRIC).unwrap_or(0);
     figures::figure(format!(
-        "{name}: order over two channels of one publisher: {received} messages of {runs} pairs, {} out of order, twice or \
-         missing, {reported_missing} missing and told",
-        totals.order.violations.len()
+        "rounds: {rounds} rounds, {} messages, {losses} loss notices, {grafts} grafts; \
+         {joins} joins, {leaves} planned leaves, {kills} kills",
+        journal.counts().ok
     ));
-    if args.fleet {
-        let FleetEvents { joins, leaves, kills, gone } = events;
-        let alive = totals.tally.lossy_publishers().difference(gone).count();
-        figures::figure(format!(
-            "{name}: {joins} joins, {leaves} planned leaves, {kills} kills; publishers that messages were missed and told of, though \
-             nobody ended them: {alive}"
-        ));
-    }
-    let pruned = check_prunes(args, counters);
-    let violations = totals.order.violations.iter().chain(&totals.churn.violations);
-    violations.clone().take(20).for_each(|text| figures::note(format!("broken: {text}")));
-    let count = totals.tally.violations(args.fleet) + violations.count() as u64;
-    if count > 0 {
-        return Err(Failure::new(format!("{name}: {count} promises were broken")));
-    }
-    pruned
+    ensure(args.fleet || losses == 0, || "messages were lost in a healthy cluster".to_owned())?;
+    ensure(grafts > 0 || !args.expects_grafts(), || "nothing was pruned and grafted".to_owned())
 }
-
-/// Prints the prune and graft counts. Fails if grafts were expected but none happened.
-fn check_prunes(args: &RoundsArgs, counters: &CounterSpan) -> Outcome {
-    let name = args.name();
-    let suffix = if args.fleet { ", by the nodes that live at the end" } else { "" };
-    let is_needed = args.churn > 0 || args.fleet;
-    match (counters.after.get(PRUNES_METRIC), counters.delta(GRAFTS_METRIC)) {
-        (Some(pruned), Some(grafts)) => {
-            figures::figure(format!(
-                "{name}: {grafts} grafts of channels that were pruned, and {pruned} are pruned at the end: at least {} \
-                 prunes{suffix}",
-                grafts + pruned
-            ));
-            if is_needed && grafts == 0 {
-                return Err(Failure::new(format!("{name}: nothing was pruned and grafted again")));
-            }
-        }
-        _ if is_needed => {
-            return Err(Failure::new(format!(
-                "{name}: the nodes do not tell their prunes and grafts"
-            )));
-        }
-        _ => figures::skipped(format!("{name}: prunes, because the nodes do not count them")),
-    }
-    Ok(())
-}
-
-/// Metrics for the channels that a node has pruned at its peers, and has grafted again.
-const PRUNES_METRIC: &str = "quorate_lane_prunes_made";
-const GRAFTS_METRIC: &str = "quorate_lane_grafts_total";

@@ -15,6 +15,7 @@ use super::load::{Load, number_of, watch_memory};
 use super::{CHANNEL, SlowArgs, Trial, check_memory, check_ratio};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
+use crate::harness::process::Group;
 use crate::harness::sequence::SequenceCheck;
 
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,14 +23,13 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const READERS: usize = 2;
 
 /// Measures both policies.
-pub(super) async fn run(args: &SlowArgs) -> Outcome {
-    let cluster = args.cluster().await?;
+pub(super) async fn run(args: &SlowArgs, cluster: &Group) -> Outcome {
     let mut config = quorate::Config::default();
     config.pubsub.subscriber.hard = format!("{} MiB", args.hard)
         .parse()
         .map_err(|error| Failure::new(format!("--hard: {error}")))?;
     let node = cluster.join_in_process(config).await?;
-    let load = Load::start(&cluster, args).await?;
+    let load = Load::start(cluster, args).await?;
     let readers = Readers::start(&node, &load.counter()).await?;
     load.warm_up(args.time()).await?;
     let mut result = Ok(());

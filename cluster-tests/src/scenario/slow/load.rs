@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 use super::{CHANNEL, SlowArgs};
 use crate::harness::client::{Client, encode};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::{Cluster, Node, resident};
-use crate::harness::pushes::{PubSubEvent, next_event, subscribe};
+use crate::harness::process::{Group, resident};
+use crate::harness::pushes::{self, PubSubEvent, next_event, subscribe};
 use crate::harness::sequence::SequenceCheck;
 
 /// Number of PUBLISH commands per socket write.
@@ -60,11 +60,11 @@ impl Shared {
 
 impl Load {
     /// Starts the publisher at the first node and readers at all of them.
-    pub(super) async fn start(cluster: &Cluster, args: &SlowArgs) -> Outcome<Self> {
+    pub(super) async fn start(cluster: &Group, args: &SlowArgs) -> Outcome<Self> {
         let shared = Arc::new(Shared::default());
         let mut readers = Vec::new();
-        for node in cluster.nodes.iter().cycle().take(args.readers) {
-            let mut client = open(node).await?;
+        for node in cluster.open().iter().cycle().take(args.readers) {
+            let mut client = pushes::open(node).await?;
             subscribe(&mut client, CHANNEL, drop).await?;
             let (shared, label) = (Arc::clone(&shared), format!("a reader at {}", node.resp));
             readers.push(tokio::spawn(async move {
@@ -72,8 +72,7 @@ impl Load {
                 shared.record(&label, check)
             }));
         }
-        let first = cluster.nodes.first().ok_or_else(|| Failure::new("no node"))?;
-        let client = open(first).await?;
+        let client = pushes::open(&cluster.endpoint(1)?).await?;
         let (window, size) = (args.window, args.size);
         let task_shared = Arc::clone(&shared);
         let publisher = tokio::spawn(async move {
@@ -133,12 +132,6 @@ impl Load {
         ));
         Ok(())
     }
-}
-
-async fn open(node: &Node) -> Outcome<Client> {
-    let mut client = node.client().await?;
-    let reply = client.ask("HELLO 3").await?;
-    reply.error_text().map_or(Ok(client), |text| Err(Failure::new(text)))
 }
 
 /// Keeps up to `window` messages in flight until stopped.

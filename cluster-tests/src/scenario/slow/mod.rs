@@ -19,14 +19,15 @@ use self::load::{Load, Memory};
 use self::subscriber::{Eviction, SlowSubscriber};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::{Cluster, Node};
+use crate::harness::process::{Group, Node, Settings};
+use crate::jepsen::Plan;
 
 /// Fraction of the delivery rate that the other subscribers must keep.
 const RATIO_MIN: f64 = 0.9;
 /// Memory growth allowed for buffers and allocator overhead.
 const MEMORY_SLACK: u64 = 48 << 20;
-/// Index of the slow subscriber's node, which also serves normal readers.
-const SLOW_NODE: usize = 1;
+/// The slow subscriber's node, which also serves normal readers.
+const SLOW_SLOT: usize = 2;
 const CHANNEL: &[u8] = b"feed";
 
 /// Command-line arguments.
@@ -69,10 +70,15 @@ impl SlowArgs {
         3 * (self.hard << 20) + MEMORY_SLACK
     }
 
-    async fn cluster(&self) -> Outcome<Cluster> {
+    /// Runs one part on a cluster of its own, and returns the number of failures.
+    async fn play(
+        &self,
+        name: &str,
+        part: impl AsyncFnOnce(&Self, &Group) -> Outcome,
+    ) -> Outcome<usize> {
         let config = format!("[resp]\noutput_pubsub_hard_max = \"{} MiB\"\n", self.hard);
-        Cluster::start_with(self.nodes, |_, options, folder| options.configure(folder, &config))
-            .await
+        let plan = Plan::new("slow", self.nodes, Settings { config, ..Settings::default() })?;
+        Ok(figures::failed(name, plan.play(async |run| part(self, run.cluster()).await).await))
     }
 }
 
@@ -81,10 +87,9 @@ impl SlowArgs {
 /// # Errors
 /// Fails if the harness itself fails.
 pub async fn run(args: &SlowArgs) -> Outcome<ExitCode> {
-    let mut failures = 0;
-    failures += figures::failed("slow, policy disconnect", test_disconnect(args).await);
-    failures += figures::failed("slow, policy oldest", test_drop_oldest(args).await);
-    failures += figures::failed("slow, inside a program", in_process::run(args).await);
+    let mut failures = args.play("slow, policy disconnect", test_disconnect).await?;
+    failures += args.play("slow, policy oldest", test_drop_oldest).await?;
+    failures += args.play("slow, inside a program", in_process::run).await?;
     Ok(figures::exit_code(failures))
 }
 
@@ -151,16 +156,11 @@ fn check_memory(name: &str, memory: Memory, growth_max: u64) -> Outcome {
     Ok(())
 }
 
-fn slow_node(cluster: &Cluster) -> Outcome<&Node> {
-    cluster.nodes.get(SLOW_NODE).ok_or_else(|| Failure::new("two nodes are needed"))
-}
-
 /// Tests the default policy, which disconnects a slow subscriber. Each is then replaced.
-async fn test_disconnect(args: &SlowArgs) -> Outcome {
+async fn test_disconnect(args: &SlowArgs, cluster: &Group) -> Outcome {
     let name = "policy disconnect";
-    let cluster = args.cluster().await?;
-    let node = slow_node(&cluster)?;
-    let load = Load::start(&cluster, args).await?;
+    let node = cluster.node(SLOW_SLOT)?;
+    let load = Load::start(cluster, args).await?;
     load.warm_up(args.time()).await?;
     let watch = load::watch_memory(node.process.pid())?;
     let mut cuts: Vec<Eviction> = Vec::new();
@@ -224,15 +224,10 @@ async fn check_disconnects(name: &str, node: &Node, cuts: &[Eviction]) -> Outcom
 }
 
 /// Tests the policy that drops the oldest messages and reports their number to the subscriber.
-async fn test_drop_oldest(args: &SlowArgs) -> Outcome {
+async fn test_drop_oldest(args: &SlowArgs, cluster: &Group) -> Outcome {
     let name = "policy oldest";
-    let cluster = args.cluster().await?;
-    let node = slow_node(&cluster)?;
-    if !subscriber::supports_policies(node).await? {
-        figures::skipped(format!("slow, {name}, because the node knows no QUORATE.SUBSCRIBER"));
-        return Ok(());
-    }
-    let load = Load::start(&cluster, args).await?;
+    let node = cluster.node(SLOW_SLOT)?;
+    let load = Load::start(cluster, args).await?;
     load.warm_up(args.time()).await?;
     let watch = load::watch_memory(node.process.pid())?;
     let mut trials = Vec::new();

@@ -185,9 +185,3 @@ pub(super) async fn eviction_count(node: &Node) -> Outcome<Option<u64>> {
     let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
     Ok(text.lines().find_map(|line| line.strip_prefix(DISCONNECTS_FIELD)?.trim().parse().ok()))
 }
-
-/// Returns `true` if the node supports `QUORATE.SUBSCRIBER POLICY`.
-pub(super) async fn supports_policies(node: &Node) -> Outcome<bool> {
-    let mut client = node.client().await?;
-    Ok(client.ask("QUORATE.SUBSCRIBER POLICY oldest").await?.error_text().is_none())
-}

@@ -2,18 +2,19 @@
 //!
 //! Invariant: two kills are at least `kill_every` apart, and none leaves fewer than two nodes.
 
+mod voters;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::voters::VoterShortage;
-use super::{Timing, group, on_cluster, run_round};
+use self::voters::VoterShortage;
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, text};
-use crate::harness::load::{Style, Writers};
-use crate::harness::process::Group;
+use crate::harness::process::{Group, Settings};
 use crate::harness::rng::Rng;
+use crate::jepsen::{Plan, Style};
 
 /// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
@@ -49,38 +50,40 @@ pub struct FleetArgs {
 /// # Errors
 /// Fails if a write is lost, a client waits too long, or voters are missing for too long.
 pub async fn run(args: &FleetArgs) -> Outcome {
-    let (start, rng) = (Instant::now(), Rng::new(args.rng_seed));
-    figures::note(format!("seed {}", rng.rng_seed()));
-    let next_kill = start + Duration::from_secs_f64(args.kill_every);
-    let mut fleet = Fleet { args, rng, start, next_slot: 2, next_kill };
-    on_cluster(&mut group("")?, [1, 1], async |group| {
-        let (endpoints, mut shortage) = (group.endpoints(), VoterShortage::default());
-        let writers = Writers::moving(Style::Roaming, args.writers, &endpoints, &mut fleet.rng);
-        let round = run_round(group, writers, Timing::seconds(0.0, 0.0), async |group| {
-            tokio::select! {
-                sized = fleet.run_sizes(group) => sized,
-                never = shortage.watch(&endpoints) => match never {},
-            }?;
-            Ok(group.slots())
-        });
-        let (round, longest) = (round.await?, shortage.longest);
-        figures::figure(format!("fleet {:?}: {round}", args.sizes));
-        figures::spread("time of a client between two acknowledged writes", round.waits());
-        figures::figure(format!("longest time without three live voters: {}", text(longest)));
-        round.check_max_wait(Duration::from_secs_f64(args.gap_max))?;
+    let plan = Plan::new("fleet", 1, Settings::default())?.with_seed(args.rng_seed);
+    figures::note(format!("seed {}", plan.setup.rng_seed));
+    let steps = plan.with_clients(args.writers, Style::Patient).play(async |run| {
+        run.work_for(Duration::ZERO).await?;
+        let since = run.journal().now();
+        let start = Instant::now();
+        let next_kill = start + Duration::from_secs_f64(args.kill_every);
+        let mut fleet = Fleet { args, rng: run.env.rng.fork(), start, next_kill };
+        let endpoints = run.cluster().endpoints();
+        let mut shortage = VoterShortage::default();
+        tokio::select! {
+            sized = run.disturb("resizing", async |it| fleet.run_sizes(it).await) => sized?,
+            never = shortage.watch(&endpoints) => match never {},
+        }
+        run.await_operations(100).await?;
+        let (wait, shortage) = (run.journal().timings().longest_wait(since), shortage.longest);
+        let operations = run.journal().counts().ok;
+        figures::figure(format!("fleet {:?}: {operations} operations", args.sizes));
+        figures::figure(format!("longest wait of a client: {}", text(wait)));
+        figures::figure(format!("longest time without three live voters: {}", text(shortage)));
+        let limit = Duration::from_secs_f64(args.gap_max);
+        ensure(wait <= limit, || format!("a client waited {wait:?}; the limit is {limit:?}"))?;
         let limit = Duration::from_secs_f64(args.voters_late);
-        ensure(longest <= limit, || {
-            format!("{longest:?} without three voters; the limit is {limit:?}")
+        ensure(shortage <= limit, || {
+            format!("{shortage:?} without three voters; the limit is {limit:?}")
         })
-    })
-    .await
+    });
+    steps.await
 }
 
 struct Fleet<'a> {
     args: &'a FleetArgs,
     rng: Rng,
     start: Instant,
-    next_slot: usize,
     next_kill: Instant,
 }
 
@@ -108,9 +111,8 @@ impl Fleet<'_> {
             if count == 0 {
                 return Ok(());
             } else if live.len() < size {
-                let slots: Vec<usize> = (self.next_slot..self.next_slot + count).collect();
-                self.next_slot += count;
-                group.start(&slots).await?;
+                let slots = group.new_slots(count);
+                group.start_nodes(&slots).await?;
                 self.log_event(group, &format!("started {slots:?}"));
             } else {
                 let mut slots = BTreeSet::new();

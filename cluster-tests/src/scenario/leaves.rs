@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use super::{IDS_PER_ROUND, SETTLE_TIMEOUT, Timing, group, on_cluster, run_round};
+use super::failover::Round;
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, quantile};
-use crate::harness::load::Writers;
+use crate::harness::process::Settings;
+use crate::jepsen::{Plan, SETTLE_DEADLINE, Style};
 
 /// Command-line arguments.
 #[derive(Debug, Clone, clap::Args)]
@@ -18,7 +19,7 @@ pub struct LeavesArgs {
     /// How many nodes there are before each leave
     #[arg(long, default_value_t = 4)]
     nodes: usize,
-    /// Clients per node, each with one write in flight
+    /// Clients per node, each with up to 260 operations a second
     #[arg(long, default_value_t = 4)]
     writers: usize,
     /// How long the load goes on before and after each leave
@@ -35,28 +36,27 @@ pub struct LeavesArgs {
 /// Fails if a write is lost or rejected, or the median gap exceeds the limit.
 pub async fn run(args: &LeavesArgs) -> Outcome {
     let (mut gaps, mut durations, voters) = (Vec::new(), Vec::new(), args.nodes.min(3));
-    on_cluster(&mut group("")?, [args.nodes, voters], async |group| {
+    let load = Duration::from_secs_f64(args.load);
+    let plan = Plan::new("leaves", args.nodes, Settings::default())?;
+    let rounds = plan.with_clients(args.writers * args.nodes, Style::Strict).play(async |run| {
         for number in 1..=args.rounds {
-            let (leader, mut others) = (group.leader().await?, group.open());
-            others.retain(|endpoint| endpoint.slot != leader);
-            let writers = Writers::at(&others, args.writers, number * IDS_PER_ROUND);
-            let round =
-                run_round(group, writers, Timing::seconds(args.load, args.load), async |group| {
-                    durations.extend(group.leave(&[leader]).await?);
-                    Ok(vec![leader])
-                });
-            let round = round.await?;
-            round.check_no_errors()?;
-            let is_connected = round.records.iter().all(|record| record.disconnects == 0);
-            ensure(is_connected, || "a node that stays closed a connection".to_owned())?;
-            gaps.push(round.gap()?);
+            run.work_for(load).await?;
+            let leader = run.cluster().leader().await?;
+            let since = run.journal().now();
+            let leave = run.disturb("leader leaves", async |it| it.leave(&[leader]).await);
+            durations.push(leave.await?);
+            run.work_for(load).await?;
+            let failing = run.journal().timings().failing_slots(since).find(|it| *it != leader);
+            ensure(failing.is_none(), || "a node that stays closed a connection".to_owned())?;
+            let round = Round::measure(run, since, &[leader])?;
             figures::note(format!("leader leaves, round {number}: {round}"));
-            group.start(&[leader]).await?;
-            group.settle(voters, SETTLE_TIMEOUT).await?;
+            gaps.push(round.gap);
+            run.cluster().start_nodes(&[leader]).await?;
+            run.cluster().settle(voters, SETTLE_DEADLINE).await?;
         }
         Ok(())
-    })
-    .await?;
+    });
+    rounds.await?;
     gaps.sort_unstable();
     let median = quantile(&gaps, 0.5).unwrap_or_default();
     figures::spread(&format!("write gap when the leader of {} nodes leaves", args.nodes), gaps);

@@ -2,21 +2,20 @@
 //!
 //! No command may fail, and the history must be linearizable. `.ci/released` builds the release.
 
-mod load;
-
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::command::Level;
 use serde_json::Value;
 
-use self::load::Load;
-use crate::harness::failure::{Failure, Outcome, ensure};
+use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::figure;
-use crate::harness::process::status;
-use crate::harness::process::{Group, Plan, wait_for};
-use crate::harness::rng::Rng;
+use crate::harness::process::{Discovery, Group, Settings, status, wait_for};
+use crate::jepsen::{Plan, Run, Style};
 
+const CLIENTS: usize = 6;
+/// How many operations must succeed after each step.
+const OPERATIONS_PER_STEP: u64 = 300;
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Three voters and an observer.
 const SLOTS: [usize; 4] = [1, 2, 3, 4];
@@ -57,25 +56,50 @@ pub struct UpgradeArgs {
 /// # Errors
 /// Fails if a command fails, a write is lost, or a step has the wrong result.
 pub async fn run(args: &UpgradeArgs) -> Outcome {
+    let released = args.from.canonicalize()?;
     for kind in args.only.iter().copied() {
-        let group = Group::new(Plan { durable: kind == Kind::DataFolders, ..Plan::default() })?;
-        let (released, rng) = (args.from.canonicalize()?, Rng::new(None));
-        let mut fleet = Fleet { kind, group, released, released_level: 0, rng, load: Load::new() };
-        let result = fleet.all_steps().await.map_err(|it| it.during(format!("{kind:?}")));
-        let count = fleet.group.with_logs(result)?;
+        let mut plan = Plan::new("upgrade", kind.slots().len(), kind.settings())?;
+        for slot in kind.slots() {
+            plan.cluster.options_mut(*slot).program =
+                Some((released.clone(), vec!["serve".into()]));
+        }
+        let steps = plan.with_clients(CLIENTS, Style::Strict).play(async |run| {
+            Fleet { kind, run, released: released.clone(), released_level: 0 }.all_steps().await
+        });
+        let count = steps.await.map_err(|it| it.during(format!("{kind:?}")))?;
         figure(format!("upgrade of {kind:?}: {count} commands, none failed, linearizable"));
     }
     Ok(())
 }
 
-struct Fleet {
+impl Kind {
+    fn slots(self) -> &'static [usize] {
+        if self == Self::Url { &URL_SLOTS } else { &SLOTS }
+    }
+
+    fn settings(self) -> Settings {
+        match self {
+            Self::Memory => Settings::default(),
+            Self::DataFolders => Settings { durable: true, ..Settings::default() },
+            Self::OneMachine => {
+                Settings { discovery: Discovery::Rendezvous, ..Settings::default() }
+            }
+            Self::Url => Settings {
+                config: "[node]\nhost = \"machine-{slot}\"\n".to_owned(),
+                discovery: Discovery::Url,
+                are_apart: true,
+                ..Settings::default()
+            },
+        }
+    }
+}
+
+struct Fleet<'a> {
     kind: Kind,
-    group: Group,
+    run: &'a mut Run,
     released: PathBuf,
     /// The feature level of a cluster that the released program has started.
     released_level: u64,
-    rng: Rng,
-    load: Load,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,15 +108,17 @@ enum Program {
     New,
 }
 
-impl Fleet {
+impl Fleet<'_> {
+    fn cluster(&self) -> &Group {
+        &self.run.env.group
+    }
+
+    async fn await_progress(&self) -> Outcome {
+        self.run.await_operations(OPERATIONS_PER_STEP).await
+    }
+
     async fn all_steps(&mut self) -> Outcome<u64> {
-        if self.kind == Kind::OneMachine {
-            self.group.use_rendezvous();
-        }
-        if self.kind == Kind::Url {
-            self.use_url()?;
-        }
-        self.start_all(Program::Old).await?;
+        self.await_progress().await?;
         // A new cluster raises its feature level after a delay. Release 0.2.0 lacks this command.
         wait_for("the level of the release", STEP_TIMEOUT, || async {
             let reply = self.call(1, "QUORATE.UPGRADE").await?;
@@ -107,8 +133,8 @@ impl Fleet {
             // read both as written by the other.
             let (old, new) = (Program::Old, Program::New);
             for (program, is_kill) in [(new, true), (old, true), (new, false), (old, false)] {
-                self.stop_all(is_kill).await?;
-                self.start_all(program)
+                let paused = self.stop_all(is_kill).await?;
+                self.start_all(program, paused)
                     .await
                     .map_err(|it| it.during(format!("{program:?} after a stop")))?;
             }
@@ -120,9 +146,7 @@ impl Fleet {
         } else {
             self.reconfigure_and_roll_back().await?;
         }
-        self.load.pause().await?;
-        self.load.read_all(&self.group.open()).await?;
-        self.load.check_history()
+        Ok(self.run.journal().counts().ok)
     }
 
     async fn reconfigure_and_roll_back(&mut self) -> Outcome {
@@ -149,20 +173,6 @@ impl Fleet {
         Ok(())
     }
 
-    fn slots(&self) -> &'static [usize] {
-        if self.kind == Kind::Url { &URL_SLOTS } else { &SLOTS }
-    }
-
-    /// Gives each node the URL, and a host name and a folder of its own.
-    fn use_url(&mut self) -> Outcome {
-        self.group.configure("[node]\nhost = \"machine-{slot}\"\n");
-        for slot in URL_SLOTS {
-            let folder = self.group.folder().join(format!("machine-{slot}")).display().to_string();
-            self.group.overrides_mut(slot).environment.insert("QUORATE_RENDEZVOUS".into(), folder);
-        }
-        self.group.use_url(&URL_SLOTS[..3])
-    }
-
     /// Raises the level, after which most nodes must become light. Then restarts each once more.
     async fn raise_level(&mut self) -> Outcome {
         // A fleet of release 0.4.0 has its light nodes already.
@@ -175,7 +185,7 @@ impl Fleet {
         })
         .await?;
         self.await_light_nodes().await?;
-        self.load.await_progress().await?;
+        self.await_progress().await?;
         for slot in URL_SLOTS {
             self.replace(slot, Program::New).await?;
         }
@@ -184,7 +194,7 @@ impl Fleet {
 
     async fn await_light_nodes(&self) -> Outcome {
         wait_for("light nodes", STEP_TIMEOUT, || async {
-            let view = self.group.view().await;
+            let view = self.cluster().view().await;
             let replicas = view.statuses.iter().filter(|node| node.has_copy).count();
             ensure(view.ready() == URL_SLOTS.len() && replicas == REPLICAS, || format!("{view:?}"))
         })
@@ -192,39 +202,50 @@ impl Fleet {
     }
 
     fn set_program(&mut self, slot: usize, program: Program) {
-        let old = (self.released.clone(), "serve".to_owned());
-        self.group.overrides_mut(slot).program = (program == Program::Old).then_some(old);
+        let old = (self.released.clone(), vec!["serve".to_owned()]);
+        self.run.cluster().options_mut(slot).program = (program == Program::Old).then_some(old);
     }
 
-    async fn start_all(&mut self, program: Program) -> Outcome {
-        self.slots().iter().for_each(|slot| self.set_program(*slot, program));
-        self.group.start(self.slots()).await?;
-        self.group.settle(3, STEP_TIMEOUT).await?;
-        self.load.read_all(&self.group.open()).await?;
-        self.load.resume(&self.group.endpoints(), &mut self.rng);
-        self.load.await_progress().await
-    }
-
-    async fn stop_all(&mut self, is_kill: bool) -> Outcome {
-        self.load.pause().await?;
+    /// Stops all nodes. The clients are paused until the result is given to [`Fleet::start_all`].
+    async fn stop_all(&mut self, is_kill: bool) -> Outcome<impl Send + use<>> {
+        let paused = self.run.pause_clients().await;
         if is_kill || self.kind == Kind::DataFolders {
-            return self.group.kill_all(&SLOTS).await;
+            self.run.cluster().kill_all(&SLOTS).await?;
+        } else {
+            self.run.cluster().leave(&SLOTS).await?;
         }
-        self.group.leave(&SLOTS).await.map(drop)
+        Ok(paused)
+    }
+
+    async fn start_all(&mut self, program: Program, paused: impl Send) -> Outcome {
+        SLOTS.into_iter().for_each(|slot| self.set_program(slot, program));
+        self.run.cluster().start_nodes(&SLOTS).await?;
+        self.run.cluster().settle(3, STEP_TIMEOUT).await?;
+        drop(paused);
+        self.await_progress().await
+    }
+
+    /// Starts a node that must be refused, waits until it logs `words`, and kills it.
+    async fn expect_refusal(&mut self, slot: usize, words: &str) -> Outcome {
+        let process = self.run.cluster().spawn(slot)?;
+        wait_for(words, STEP_TIMEOUT, || async {
+            ensure(process.log().contains(words), || process.log_tail())
+        })
+        .await
     }
 
     async fn replace(&mut self, slot: usize, program: Program) -> Outcome {
-        self.group.leave(&[slot]).await?;
+        self.run.cluster().leave(&[slot]).await?;
         self.set_program(slot, program);
-        self.group.start(&[slot]).await?;
-        self.group.settle(3, STEP_TIMEOUT).await?;
-        self.load.await_progress().await
+        self.run.cluster().start_nodes(&[slot]).await?;
+        self.run.cluster().settle(3, STEP_TIMEOUT).await?;
+        self.await_progress().await
     }
 
     /// Replaces each node. While release 0.2.0 is present, new nodes must reject a level 3 command
     /// and name an old node.
     async fn replace_each(&mut self, program: Program) -> Outcome {
-        for &slot in self.slots() {
+        for &slot in self.kind.slots() {
             self.replace(slot, program).await?;
             if self.released_level > 2 || self.kind == Kind::Url {
                 continue;
@@ -245,15 +266,14 @@ impl Fleet {
     }
 
     async fn call(&self, slot: usize, line: &str) -> Outcome<String> {
-        let node = self.group.open().into_iter().find(|node| node.slot == slot);
-        let mut client = node.ok_or_else(|| Failure::new("no such node"))?.open().await?;
+        let mut client = self.cluster().endpoint(slot)?.open().await?;
         Ok(client.ask(line).await?.to_string())
     }
 
     /// Returns the highest feature level reported. Release 0.2.0 reports none and has level 2.
     async fn level(&self) -> Outcome<u64> {
         let mut level = 2;
-        for node in self.group.open() {
+        for node in self.cluster().open() {
             let reported =
                 status(node.http).await?.pointer("/cluster/level").and_then(Value::as_u64);
             level = level.max(reported.unwrap_or_default());
@@ -263,7 +283,7 @@ impl Fleet {
 
     /// Waits until each node shows a value in its status.
     async fn expect_status(&self, pointer: &str, value: &Value) -> Outcome {
-        for node in self.group.open() {
+        for node in self.cluster().open() {
             wait_for(pointer, STEP_TIMEOUT, || async {
                 let actual = status(node.http).await?.pointer(pointer).cloned();
                 ensure(actual.as_ref() == Some(value), || format!("n{} has {actual:?}", node.slot))
@@ -289,41 +309,41 @@ impl Fleet {
             })
             .await?;
             self.expect_status(&format!("/cluster/settings/{name}"), &value.into()).await?;
-            self.group.settle(voters, STEP_TIMEOUT).await?;
-            self.load.await_progress().await?;
+            self.run.cluster().settle(voters, STEP_TIMEOUT).await?;
+            self.await_progress().await?;
         }
         let reply = self.call(4, "SETRANGE large 1048576 x").await?;
         ensure(reply.contains("limit 1048576"), || reply.clone())?;
-        self.group.configure("[cluster]\nheartbeat_interval = \"80ms\"\n");
+        self.run.cluster().settings.config = "[cluster]\nheartbeat_interval = \"80ms\"\n".into();
         for slot in SLOTS {
             self.expect_status("/cluster/settings/heartbeat_interval", &"60ms".into()).await?;
             self.replace(slot, Program::New).await?;
         }
         self.expect_status("/cluster/settings/heartbeat_interval", &"80ms".into()).await?;
         self.expect_status("/cluster/settings/value_max", &"1.0 MiB".into()).await?;
-        self.load.await_progress().await
+        self.await_progress().await
     }
 
     /// Checks that once the level has risen, the old version refuses to serve and loses no data.
     async fn try_late_rollback(&mut self) -> Outcome {
-        self.group.leave(&[4]).await?;
+        self.run.cluster().leave(&[4]).await?;
         self.set_program(4, Program::Old);
         let (unknown, unloadable) = match self.released_level {
             2 => ("that this version does not know", "cannot be loaded"),
             _ => ("feature level", "supports levels up to"),
         };
         let durable = self.kind == Kind::DataFolders;
-        self.group.expect_refusal(4, if durable { unknown } else { "n4 is too old" }).await?;
-        self.load.await_progress().await?;
+        self.expect_refusal(4, if durable { unknown } else { "n4 is too old" }).await?;
+        self.await_progress().await?;
         self.set_program(4, Program::New);
-        self.group.start(&[4]).await?;
+        self.run.cluster().start_nodes(&[4]).await?;
         if self.kind == Kind::OneMachine {
             // A kill leaves journals, and a leave a saved state.
             for is_kill in [true, false] {
-                self.stop_all(is_kill).await?;
+                let paused = self.stop_all(is_kill).await?;
                 self.set_program(1, Program::Old);
-                self.group.expect_refusal(1, unloadable).await?;
-                self.start_all(Program::New).await?;
+                self.expect_refusal(1, unloadable).await?;
+                self.start_all(Program::New, paused).await?;
             }
         }
         Ok(())

@@ -1,0 +1,178 @@
+//! Turns the end of a run into its verdict, the lines for the terminal, and the report.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate::time::Clock;
+
+use super::janitor::KeyChecker;
+use super::journal::Journal;
+use super::nemesis::FaultEnv;
+use super::run::Setup;
+use super::verdict::{RunStatus, VerdictTotals};
+use crate::check::report::{self, Judgement, RunSummary};
+use crate::harness::failure::Outcome;
+
+/// The result of a run.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) end: RunStatus,
+    /// The summary to print: result, statistics and reasons.
+    pub(super) lines: Vec<String>,
+}
+
+/// What a run collects for its verdict, besides the history.
+#[derive(Debug)]
+pub(super) struct Conclusion {
+    /// Reasons to reject the run.
+    pub(super) reasons: Vec<String>,
+    /// Further lines of the summary.
+    pub(super) remarks: Vec<String>,
+    /// How long the clients ran.
+    pub(super) elapsed: Duration,
+    name: String,
+    nodes: usize,
+    folder: PathBuf,
+    /// Whether the folder stays even if the run passes.
+    is_kept: bool,
+}
+
+impl Conclusion {
+    /// Creates the folder for the history.
+    pub(super) fn new(setup: &Setup, nodes: usize) -> Outcome<Self> {
+        let folder = match &setup.out {
+            Some(folder) => folder.clone(),
+            None => {
+                // Process ids are not unique here, because each run has its own PID namespace.
+                let now = Clock::system().now().as_millis();
+                let name = setup.name.replace([' ', ','], "-");
+                std::env::temp_dir().join(format!("jepsen-{name}-{nodes}-{}-{now}", setup.rng_seed))
+            }
+        };
+        std::fs::create_dir_all(&folder)?;
+        Ok(Self {
+            reasons: Vec::new(),
+            remarks: Vec::new(),
+            elapsed: Duration::ZERO,
+            name: setup.name.clone(),
+            nodes,
+            folder,
+            is_kept: setup.out.is_some(),
+        })
+    }
+
+    pub(super) fn history_file(&self) -> PathBuf {
+        self.folder.join("history.jsonl")
+    }
+
+    /// Reaches the verdict. A run that has not passed keeps its history, its report and its logs.
+    pub(super) fn reach(mut self, checker: &KeyChecker, env: &mut FaultEnv) -> Outcome<Report> {
+        let journal = &checker.journal;
+        self.reasons.extend(journal.errors());
+        self.reasons.extend(panics(env.group.folder())?);
+        self.reasons.extend(journal.recorder.flush().err().map(|failure| failure.to_string()));
+        let totals = checker.take_totals();
+        let end = match () {
+            () if totals.finding_count > 0 => RunStatus::Invalid,
+            () if totals.is_unknown => RunStatus::Unknown,
+            () if !self.reasons.is_empty() => RunStatus::Rejected,
+            () => RunStatus::Valid,
+        };
+        let mut lines = self.remarks.clone();
+        lines.extend(totals.findings.iter().map(|finding| format!("FOUND: {finding}")));
+        if totals.finding_count > 0 {
+            lines.push(format!("FOUND: {} findings in all", totals.finding_count));
+        }
+        lines.extend(self.reasons.iter().map(|reason| format!("REJECTED: {reason}")));
+        lines.extend(figure_lines(journal));
+        lines.push(self.result_line(journal, env, &totals, end));
+        if end == RunStatus::Valid && !self.is_kept {
+            std::fs::remove_dir_all(&self.folder)?;
+        } else {
+            self.write_report(&totals, end, &lines)?;
+            lines.push(format!("history.jsonl and report.html are in {}", self.folder.display()));
+        }
+        if end != RunStatus::Valid {
+            lines.push(format!("logs and data are kept in {}", env.group.keep().display()));
+        }
+        Ok(Report { end, lines })
+    }
+
+    fn write_report(&self, totals: &VerdictTotals, end: RunStatus, lines: &[String]) -> Outcome {
+        let judgement = match end {
+            RunStatus::Valid => Judgement::Passed,
+            RunStatus::Invalid => Judgement::Broken,
+            RunStatus::Unknown | RunStatus::Rejected | RunStatus::Skipped => Judgement::Unknown,
+        };
+        let mut summary = RunSummary {
+            title: format!("{}, {} nodes", self.name, self.nodes),
+            command: std::env::args().collect::<Vec<_>>().join(" "),
+            judgement,
+            remarks: lines.to_vec(),
+            ..RunSummary::default()
+        };
+        totals.findings.iter().for_each(|text| summary.add_finding(text));
+        report::write_from_file(&self.folder.join("report.html"), &self.history_file(), &summary)
+    }
+
+    fn result_line(
+        &self,
+        journal: &Journal,
+        env: &FaultEnv,
+        totals: &VerdictTotals,
+        end: RunStatus,
+    ) -> String {
+        let Self { name, nodes, elapsed, .. } = self;
+        let counts = journal.counts();
+        let rate = counts.ok as f64 / elapsed.as_secs_f64().max(0.001);
+        let faults = env.modes.to_string();
+        let faults = if faults.is_empty() { "none".to_owned() } else { faults };
+        format!(
+            "jepsen: {name} {nodes} nodes {:.1} min: {} operations ({}/{}/{}), {rate:.0} ops/s, faults: {faults}; \
+             {} keys checked by {}: {}",
+            elapsed.as_secs_f64() / 60.0,
+            counts.total(),
+            counts.ok,
+            counts.failed,
+            counts.unknown,
+            totals.keys,
+            totals.checkers(),
+            end.label()
+        )
+    }
+}
+
+fn figure_lines(journal: &Journal) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (workload, counts) in journal.by_workload() {
+        lines.push(format!(
+            "figure: {workload}: {} operations, {} failed, {} unknown",
+            counts.total(),
+            counts.failed,
+            counts.unknown
+        ));
+    }
+    lines.push(format!(
+        "figure: latency: half within {:.1} ms, 99 % within {:.1} ms, 99.9 % within {:.1} ms",
+        journal.latency(500),
+        journal.latency(990),
+        journal.latency(999)
+    ));
+    lines
+}
+
+/// Returns the first panic line of each node log.
+fn panics(folder: &Path) -> Outcome<Vec<String>> {
+    let mut lines = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.extension().is_none_or(|ending| ending != "log") {
+            continue;
+        }
+        let text = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+        let panic = text.lines().find(|line| line.contains("panicked at"));
+        lines.extend(panic.map(|line| format!("{}: {line}", path.display())));
+    }
+    lines.sort();
+    Ok(lines)
+}
