@@ -1,8 +1,7 @@
 //! A private test network: one namespace per node on a shared bridge, with directed partitions.
 //!
-//! The test program runs in the bridge's namespace, so it reaches every node despite partitions.
-//! The kernel removes the network, mount and PID namespaces when the program exits, and the host's
-//! network is untouched. Needs root or unprivileged user namespaces.
+//! The script `rig/network` builds it, and says what it needs. The test program runs in the
+//! bridge's namespace, so it reaches every node despite partitions.
 
 mod probes;
 mod switch;
@@ -10,7 +9,7 @@ mod switch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::sync::OnceLock;
 
 pub use self::probes::Probes;
@@ -18,7 +17,8 @@ pub use self::switch::{Link, Switch, Tally};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 
-/// Environment variable that marks the process re-executed inside the namespaces.
+const SCRIPT: &str = include_str!("../../../rig/network");
+/// The variable that the script sets inside the namespaces.
 const INSIDE_ENV: &str = "QUORATE_TEST_NETWORK";
 /// Last octet of the bridge's address. A node's last octet is its slot.
 const BRIDGE_OCTET: u8 = 254;
@@ -48,30 +48,15 @@ pub fn enter() -> Outcome<EnterResult> {
     if std::env::var_os(INSIDE_ENV).is_some() {
         return Network::new().map(EnterResult::Inside);
     }
-    // Try as root first, then with an unprivileged user namespace.
-    let mut reasons = Vec::new();
-    for user in [&[][..], &["--user", "--map-root-user"]] {
-        let mut flags = vec!["--net", "--mount", "--pid", "--fork", "--kill-child"];
-        flags.extend(user);
-        let probe = "mount -t tmpfs none /run && mkdir /run/netns && ip link add br0 type bridge \
-             && ip netns add n1 && nft add table bridge probe";
-        let result = Command::new("unshare").args(&flags).args(["sh", "-c", probe]).output();
-        match result {
-            Err(error) => reasons.push(format!("unshare: {error}")),
-            Ok(output) if !output.status.success() => {
-                let text = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-                reasons.push(format!("`unshare {}` says: {text}", flags.join(" ")));
-            }
-            Ok(_) => {
-                let mut child = Command::new("unshare");
-                child.args(&flags).arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
-                let code = child.env(INSIDE_ENV, "1").status()?.code();
-                let code = code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
-                return Ok(EnterResult::Exited(ExitCode::from(code)));
-            }
-        }
+    let check = script(["check"]).output()?;
+    if !check.status.success() {
+        let reason = String::from_utf8_lossy(&check.stdout).trim().replace('\n', "; ");
+        return Ok(EnterResult::Unsupported(reason));
     }
-    Ok(EnterResult::Unsupported(reasons.join(", and ")))
+    let mut child = script(["enter"]);
+    child.arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
+    let code = child.status()?.code().and_then(|code| u8::try_from(code).ok());
+    Ok(EnterResult::Exited(ExitCode::from(code.unwrap_or(1))))
 }
 
 /// The bridge, and the namespaces that were added to it.
@@ -84,15 +69,7 @@ pub struct Network {
 
 impl Network {
     fn new() -> Outcome<Self> {
-        // /proc must show this namespace's PIDs, and unmounts must propagate to the nodes.
-        shell("mount -t proc proc /proc && mount --make-rshared /")?;
-        shell("mount -t tmpfs none /run && mkdir /run/netns")?;
-        shell("ip link set lo up")?;
-        shell("ip link add br0 type bridge forward_delay 0 stp_state 0 && ip link set br0 up")?;
-        shell(&format!("ip addr add {}/24 dev br0", address(BRIDGE_OCTET.into())))?;
-        nft("table bridge test {\nset cut { type ipv4_addr . ipv4_addr; }\nchain cuts {\n\
-             type filter hook forward priority 0; policy accept;\n\
-             ip saddr . ip daddr @cut drop\n}\n}\n")?;
+        call(["bridge"])?;
         let (slots, probes, switch) = Default::default();
         Ok(Self { slots, probes, switch })
     }
@@ -104,11 +81,7 @@ impl Network {
     pub fn add(&mut self, slot: usize) -> Outcome<IpAddr> {
         let address = address(slot);
         if self.slots.insert(slot) {
-            shell(&format!(
-                "ip netns add n{slot} && ip link add p{slot} type veth peer name eth0 netns n{slot} \
-                 && ip link set p{slot} master br0 up && ip -n n{slot} addr add {address}/24 dev eth0 \
-                 && ip -n n{slot} link set eth0 up && ip -n n{slot} link set lo up"
-            ))?;
+            call(["add", &slot.to_string()])?;
             self.probes.add(slot)?;
             if let Some(switch) = self.switch.get() {
                 plug(switch, slot)?;
@@ -120,9 +93,8 @@ impl Network {
     /// Returns a command that runs `program` in the namespace of `slot`.
     #[must_use]
     pub fn command(slot: usize, program: &std::path::Path) -> Command {
-        // `ip netns exec` execs the program, so signals reach it directly.
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &format!("n{slot}")]).arg(program);
+        let mut command = script(["run", &slot.to_string()]);
+        command.arg(program);
         command
     }
 
@@ -131,16 +103,11 @@ impl Network {
     /// # Errors
     /// When `nft` fails.
     pub fn cut(&self, cuts: &BTreeSet<Cut>) -> Outcome {
-        let mut rules = "flush set bridge test cut\n".to_owned();
-        if !cuts.is_empty() {
-            let pair = |(from, to): &Cut| format!("{} . {}", address(*from), address(*to));
-            let pairs: Vec<String> = cuts.iter().map(pair).collect();
-            rules += &format!("add element bridge test cut {{ {} }}\n", pairs.join(", "));
-        }
         if let Some(switch) = self.switch.get() {
             switch.cut(cuts);
         }
-        nft(&rules)
+        let pairs: Vec<String> = cuts.iter().map(|(from, to)| format!("{from}:{to}")).collect();
+        call(std::iter::once("cut").chain(pairs.iter().map(String::as_str))).map(drop)
     }
 
     /// Returns the cuts that nftables currently reports.
@@ -148,10 +115,7 @@ impl Network {
     /// # Errors
     /// When `nft` fails.
     pub fn cuts(&self) -> Outcome<BTreeSet<Cut>> {
-        let output =
-            Command::new("nft").args(["-j", "list", "set", "bridge", "test", "cut"]).output()?;
-        check_exit("nft list set", &output)?;
-        parse_cuts(&String::from_utf8_lossy(&output.stdout))
+        call(["cuts"])?.lines().map(parse_pair).collect()
     }
 
     /// Returns the connectivity probes.
@@ -195,39 +159,24 @@ impl Network {
                 let (source, target) = (address(*slot), address(*other));
                 lines += &format!("route add {target}/32 dev {device} src {source}\n");
             }
-            let mut command = Command::new("ip");
-            command.args(["-n", &format!("n{slot}"), "-batch", "-"]);
-            run_with_input(command, &lines)?;
+            call([
+                "run",
+                &slot.to_string(),
+                "sh",
+                "-c",
+                r#"printf %s "$0" | ip -batch -"#,
+                &lines,
+            ])?;
         }
         Ok(())
     }
-}
 
-/// Creates the switch's device in the namespace of `slot`.
-fn plug(switch: &Switch, slot: usize) -> Outcome {
-    switch.plug(slot, &namespace_path(slot))?;
-    shell(&format!("ip -n n{slot} link set {} up", switch::DEVICE))
-}
-
-fn namespace_path(slot: usize) -> PathBuf {
-    format!("/run/netns/n{slot}").into()
-}
-
-impl Network {
     /// Starts counting the traffic between each pair of nodes.
     ///
     /// # Errors
     /// When `nft` fails.
     pub fn count_traffic(&self) -> Outcome {
-        let mut counters = String::new();
-        let mut rules = String::new();
-        for (from, to) in every_pair(&self.slots) {
-            let (source, target) = (address(from), address(to));
-            counters += &format!("counter c{from}_{to} {{ }}\n");
-            rules += &format!("ip saddr {source} ip daddr {target} counter name c{from}_{to}\n");
-        }
-        let chain = "chain pairs {\ntype filter hook forward priority 1; policy accept;\n";
-        nft(&format!("table bridge traffic {{\n{counters}{chain}{rules}}}\n}}\n"))
+        call(["count"]).map(drop)
     }
 
     /// Returns the IP bytes sent per pair since [`Network::count_traffic`]. Packets that the kernel
@@ -236,47 +185,36 @@ impl Network {
     /// # Errors
     /// When `nft` fails.
     pub fn traffic(&self) -> Outcome<BTreeMap<Cut, u64>> {
-        let line = ["-j", "list", "counters", "table", "bridge", "traffic"];
-        let output = Command::new("nft").args(line).output()?;
-        check_exit("nft list counters", &output)?;
-        parse_counters(&String::from_utf8_lossy(&output.stdout))
-    }
-}
-
-/// Reads nft's list of counters.
-fn parse_counters(text: &str) -> Outcome<BTreeMap<Cut, u64>> {
-    let list: serde_json::Value = serde_json::from_str(text)
-        .map_err(|error| Failure::new(format!("nft list counters: {error}")))?;
-    let items = list.pointer("/nftables").and_then(serde_json::Value::as_array);
-    let mut counted = BTreeMap::new();
-    for counter in items.into_iter().flatten().filter_map(|item| item.get("counter")) {
-        let name = counter.pointer("/name").and_then(serde_json::Value::as_str);
-        let pair = name.and_then(|name| name.strip_prefix('c')?.split_once('_'));
-        let bytes = counter.pointer("/bytes").and_then(serde_json::Value::as_u64);
-        if let (Some((from, to)), Some(bytes)) = (pair, bytes)
-            && let (Ok(from), Ok(to)) = (from.parse(), to.parse())
-        {
-            counted.insert((from, to), bytes);
+        let mut counted: BTreeMap<Cut, u64> = self.pairs().iter().map(|pair| (*pair, 0)).collect();
+        for line in call(["traffic"])?.lines() {
+            let (pair, bytes) = parse_traffic(line)?;
+            counted.insert(pair, bytes);
         }
+        Ok(counted)
     }
-    Ok(counted)
 }
 
-/// Parses nft's JSON listing of the cut set.
-fn parse_cuts(text: &str) -> Outcome<BTreeSet<Cut>> {
-    let list: serde_json::Value = serde_json::from_str(text)
-        .map_err(|error| Failure::new(format!("nft list set: {error}")))?;
-    let items = list.pointer("/nftables").and_then(serde_json::Value::as_array);
-    let items = items.ok_or_else(|| Failure::new(format!("nft list set: {text}")))?;
-    let elements = items.iter().filter_map(|item| item.pointer("/set/elem")?.as_array()).flatten();
-    let slot = |value: &serde_json::Value| slot_of(value.as_str()?.parse().ok()?);
-    let pair =
-        |element: &serde_json::Value| match element.pointer("/concat")?.as_array()?.as_slice() {
-            [from, to] => Some((slot(from)?, slot(to)?)),
-            _ => None,
-        };
-    let read = |element| pair(element).ok_or_else(|| Failure::new(format!("no pair: {element}")));
-    elements.map(read).collect()
+/// Creates the switch's device in the namespace of `slot`.
+fn plug(switch: &Switch, slot: usize) -> Outcome {
+    switch.plug(slot, &namespace_path(slot))?;
+    call(["run", &slot.to_string(), "ip", "link", "set", switch::DEVICE, "up"]).map(drop)
+}
+
+fn namespace_path(slot: usize) -> PathBuf {
+    format!("/run/netns/n{slot}").into()
+}
+
+/// Reads `FROM:TO`.
+fn parse_pair(text: &str) -> Outcome<Cut> {
+    let slots = |(from, to): (&str, &str)| Some((from.parse().ok()?, to.parse().ok()?));
+    text.split_once(':').and_then(slots).ok_or_else(|| Failure::new(format!("no pair: {text}")))
+}
+
+/// Reads `FROM:TO BYTES`.
+fn parse_traffic(line: &str) -> Outcome<(Cut, u64)> {
+    let (pair, bytes) = line.split_once(' ').unwrap_or_default();
+    let bytes = bytes.parse().map_err(|error| Failure::new(format!("{line}: {error}")))?;
+    Ok((parse_pair(pair)?, bytes))
 }
 
 fn every_pair(slots: &BTreeSet<usize>) -> BTreeSet<Cut> {
@@ -296,34 +234,22 @@ fn slot_of(address: Ipv4Addr) -> Option<usize> {
     }
 }
 
-fn shell(line: &str) -> Outcome {
-    let output = Command::new("sh").args(["-c", line]).stdin(Stdio::null()).output()?;
-    check_exit(line, &output)
+/// Returns the command that runs the script with these words.
+fn script<'a>(words: impl IntoIterator<Item = &'a str>) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", SCRIPT, "network"]).args(words);
+    command
 }
 
-fn nft(rules: &str) -> Outcome {
-    let mut command = Command::new("nft");
-    command.args(["-f", "-"]);
-    run_with_input(command, rules)
-}
-
-/// Runs `command` with `text` as its input.
-fn run_with_input(mut command: Command, text: &str) -> Outcome {
-    use std::io::Write;
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn()?;
-    if let Some(mut input) = child.stdin.take() {
-        input.write_all(text.as_bytes())?;
-    }
-    check_exit(text, &child.wait_with_output()?)
-}
-
-fn check_exit(label: &str, output: &std::process::Output) -> Outcome {
+/// Runs the script, and returns what it has printed.
+fn call<'a>(words: impl IntoIterator<Item = &'a str>) -> Outcome<String> {
+    let words: Vec<&str> = words.into_iter().collect();
+    let output = script(words.iter().copied()).output()?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let text = String::from_utf8_lossy(&output.stderr);
-    Err(Failure::new(format!("{label}: {}", text.trim())))
+    Err(Failure::new(format!("network {}: {}", words.join(" "), text.trim())))
 }
 
 /// Returns the cuts that separate `node` from `others` in both directions.
@@ -357,28 +283,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_are_read_by_their_pairs() {
-        let text = r#"{"nftables": [{"metainfo": {"version": "1"}},
-            {"counter": {"family": "bridge", "name": "c1_12", "packets": 3, "bytes": 450}},
-            {"counter": {"family": "bridge", "name": "other", "packets": 3, "bytes": 1}}]}"#;
-        assert_eq!(parse_counters(text), Ok(BTreeMap::from([((1, 12), 450)])));
-        assert!(parse_counters("no").is_err());
-        let pairs = every_pair(&BTreeSet::from([1, 2]));
-        assert_eq!(pairs, BTreeSet::from([(1, 2), (2, 1)]));
+    fn pairs_and_their_bytes_are_read() {
+        assert_eq!(parse_traffic("1:12 450"), Ok(((1, 12), 450)));
+        assert!(["1:12", "1 450", "1:x 450"].iter().all(|line| parse_traffic(line).is_err()));
+        assert_eq!(every_pair(&BTreeSet::from([1, 2])), BTreeSet::from([(1, 2), (2, 1)]));
     }
 
     #[test]
-    fn cuts_are_read_from_the_list() {
-        let text = r#"{"nftables": [{"metainfo": {}}, {"set": {"family": "bridge", "name": "cut",
-            "elem": [{"concat": ["10.77.0.1", "10.77.0.3"]}, {"concat": ["10.77.0.3", "10.77.0.1"]}]}}]}"#;
-        assert_eq!(parse_cuts(text), Ok(BTreeSet::from([(1, 3), (3, 1)])));
-        assert_eq!(parse_cuts(r#"{"nftables": [{"set": {"name": "cut"}}]}"#), Ok(BTreeSet::new()));
-        assert!(parse_cuts(r#"{"nftables": [{"set": {"elem": ["10.77.0.1"]}}]}"#).is_err());
-        assert!(parse_cuts("no").is_err());
-        assert_eq!(
-            (slot_of([10, 77, 0, 254].into()), slot_of([10, 78, 0, 1].into())),
-            (None, None)
-        );
+    fn the_bridge_and_other_networks_have_no_slot() {
+        assert_eq!(slot_of([10, 77, 0, 254].into()), None);
+        assert_eq!(slot_of([10, 78, 0, 1].into()), None);
     }
 
     #[test]
