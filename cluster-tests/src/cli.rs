@@ -26,6 +26,8 @@ const ALIASES: &str = include_str!("../aliases");
 #[derive(Debug, Parser)]
 #[command(about = "Tests whole clusters from outside", args_override_self = true)]
 enum Verb {
+    /// Runs real processes through partitions, kills and pauses for five minutes, and writes a report
+    Partitions(jepsen::PartitionsLine),
     /// Runs whole clusters on simulated machines, each from a seed
     #[command(args_conflicts_with_subcommands = true)]
     #[cfg(target_os = "linux")]
@@ -153,6 +155,7 @@ fn run(verb: Verb) -> Outcome<ExitCode> {
         Verb::Sim { other: Some(Sim::Model { word }), .. } => {
             crate::harness::process::exec_suite("sim", &["model".into(), word.unwrap_or_default()])
         }
+        Verb::Partitions(line) => block_on(jepsen::partitions(&line)),
         Verb::Jepsen { other: None, line } => block_on(jepsen::run(&line)),
         Verb::Jepsen { other: Some(Jepsen::Soak(line)), .. } => block_on(jepsen::soak(&line)),
         Verb::Jepsen { other: Some(Jepsen::Check(line)), .. } => check::run_program(&line),

@@ -15,6 +15,7 @@ mod expiry;
 pub mod history;
 mod index;
 mod linearizable;
+mod matchmaking;
 mod models;
 mod program;
 mod pubsub;
@@ -51,6 +52,7 @@ pub fn check(history: &[Line], rules: &Rules) -> Verdict {
     bound::check(&run, &mut verdict);
     index::check(&run, &mut verdict);
     pubsub::check(&run, &mut verdict);
+    matchmaking::check(&run, &mut verdict);
     verdict
 }
 
@@ -89,7 +91,7 @@ fn check_linearizable(run: &Run<'_>, verdict: &mut Verdict) {
 /// Returns `true` if the search applies. Counter increments without a result allow too many orders.
 fn is_searchable(workload: Workload, operations: &[&Operation]) -> bool {
     match workload {
-        Workload::Messages | Workload::Bound => false,
+        Workload::Messages | Workload::Bound | Workload::Matchmaking => false,
         Workload::Counter => {
             use crate::check::history::Answer::Number;
             let lacks_result = |operation: &Operation| {

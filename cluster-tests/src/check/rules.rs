@@ -26,6 +26,8 @@ pub struct Rules {
     pub settle_ms: u64,
     /// Time after which an undelivered message counts as missing. Default: 5,000.
     pub deliver_within_ms: u64,
+    /// Time within which a join or a listing must be answered, absent faults. Default: 5,000.
+    pub join_within_ms: u64,
     /// Whether a publisher's messages must stay in order across channels. Default: yes.
     pub order_across_channels: bool,
     /// Whether losses may go unreported if a fault occurred since subscribing. Default: no.
@@ -46,6 +48,7 @@ impl Default for Rules {
             sessions_are_told: true,
             settle_ms: 5_000,
             deliver_within_ms: 5_000,
+            join_within_ms: 5_000,
             order_across_channels: true,
             untold_while_apart: false,
             entries_hold_many: true,

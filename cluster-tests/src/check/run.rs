@@ -20,6 +20,7 @@ pub(super) enum Workload {
     Expiry,
     Bound,
     Messages,
+    Matchmaking,
 }
 
 impl Workload {
@@ -36,6 +37,7 @@ impl Workload {
             Call::WriteFor { .. } | Call::Persist => (Self::Expiry, true),
             Call::Bind { .. } | Call::BoundFields => (Self::Bound, true),
             Call::Publish { .. } => (Self::Messages, true),
+            Call::Join | Call::Leave | Call::Rooms => (Self::Matchmaking, true),
         }
     }
 
@@ -130,6 +132,10 @@ fn fault_periods(
             Line::Fault { at, until, family, outcome, .. } if *outcome != FaultOutcome::Skipped => {
                 let end = faults.entry((*at, family)).or_default();
                 *end = end.or(*until);
+            }
+            // An attempt that turned out to be skipped has ended too.
+            Line::Fault { at, until, family, .. } => {
+                faults.entry((*at, family)).and_modify(|end| *end = end.or(*until));
             }
             Line::Leader { at, node: None, .. } => leaderless = leaderless.or(Some(*at)),
             Line::Leader { at, node: Some(_), .. } => {

@@ -63,6 +63,22 @@ impl Verdict {
         self.counts.values().any(|count| count.findings > 0)
     }
 
+    /// Adds the verdict on another part of the same run, and keeps the details of up to
+    /// `findings_max` findings.
+    pub fn merge(&mut self, other: Self, findings_max: usize) {
+        self.findings.extend(other.findings);
+        self.findings.truncate(findings_max);
+        self.undecided.extend(other.undecided);
+        self.undecided.truncate(findings_max);
+        self.unknown |= other.unknown;
+        for (checker, other) in other.counts {
+            let count = self.counts.entry(checker).or_default();
+            count.parts += other.parts;
+            count.operations += other.operations;
+            count.findings += other.findings;
+        }
+    }
+
     pub(super) fn count(&mut self, checker: &'static str, operations: usize) {
         let count = self.counts.entry(checker).or_default();
         count.parts += 1;

@@ -8,7 +8,7 @@ mod calls;
 mod load;
 mod port;
 
-pub(crate) use port::GREETING;
+pub(crate) use port::{GREETING, PLANT_VARIABLE};
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate::command::{Command, Operation, Reply, Request, Watched};
-use quorate::node::Node;
+use quorate::node::{Consistency, Node};
 use quorate::pubsub::{Cause, Delivery, Kind, Policy, Subscriber};
 use quorate::resp::{Decoder, Encoder, Limits, Version};
 use quorate::time::Clock;
@@ -19,6 +19,8 @@ use crate::scenario::responders::hold_requests;
 
 /// The reply to `HELLO`, by which clients recognize this port.
 pub(crate) const GREETING: &str = "embedded";
+/// Names a bug that the test programs are to have; see `partitions --plant`.
+pub(crate) const PLANT_VARIABLE: &str = "QUORATE_TEST_PLANT";
 
 pub(super) async fn serve(node: &Node, listener: &TcpListener) -> Outcome {
     loop {
@@ -34,6 +36,7 @@ struct Connection {
     node: Node,
     stream: TcpStream,
     is_bound: bool,
+    reads_stale: bool,
     subscriber: Option<Subscriber>,
     fanout: Program,
 }
@@ -46,7 +49,8 @@ enum Input {
 impl Connection {
     fn new(node: &Node, stream: TcpStream) -> Self {
         let (node, fanout) = (node.clone(), Program::new(node));
-        Self { node, stream, is_bound: false, subscriber: None, fanout }
+        let reads_stale = std::env::var(PLANT_VARIABLE).is_ok_and(|bug| bug == "stale-reads");
+        Self { node, stream, is_bound: false, reads_stale, subscriber: None, fanout }
     }
 
     async fn run(mut self) -> Outcome {
@@ -160,6 +164,10 @@ impl Connection {
     }
 
     async fn request(&self, request: Request) -> Result<Reply, String> {
+        if self.reads_stale && !request.is_write() {
+            let replies = self.node.read(&[request], Consistency::Local).await;
+            return replies.map_err(|it| it.to_string())?.pop().ok_or("UNKNOWN no reply".into());
+        }
         let replies = if self.is_bound && request.is_write() {
             self.node.bound().execute(vec![request]).await
         } else {

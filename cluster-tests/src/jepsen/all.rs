@@ -2,6 +2,7 @@
 //!
 //! The exit code is 0 only if every run passed. Skipped runs pass only with `--allow-missing`.
 
+use std::path::Path;
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 
@@ -11,14 +12,16 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::Line;
+use super::conclusion::command_line;
 use super::nemesis::Family;
+use super::results::{self, Figures, Row};
 use super::verdict::RunStatus;
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::Outcome;
+use crate::harness::figures::note;
 
 struct RunResult {
-    family: Family,
-    nodes: usize,
-    code: Option<i32>,
+    row: Row,
+    end: RunStatus,
     /// The run's result line, or else its last line of output.
     summary: String,
 }
@@ -27,65 +30,78 @@ struct RunResult {
 ///
 /// # Errors
 /// When this program cannot be started again.
-#[expect(clippy::print_stdout, reason = "a tool for a terminal")]
 pub(super) async fn run(line: &Line) -> Outcome<ExitCode> {
     // Build the binary once, before the parallel runs need it.
     crate::harness::process::binary()?;
+    // A run saves its figures only in a folder that it is given.
+    let mut scratch = tempfile::tempdir()?;
+    let out = line.out.clone().or_else(|| line.results.as_ref().map(|_| scratch.path().into()));
     let permits = Arc::new(Semaphore::new(line.parallel.max(1)));
     let mut runs = JoinSet::new();
     for nodes in [3, 5] {
         for family in Family::ALL {
-            let (permits, line) = (Arc::clone(&permits), line.clone());
+            let (permits, out) = (Arc::clone(&permits), out.clone());
+            let words = arguments(line, family, nodes);
             runs.spawn(async move {
-                let permit = permits.acquire_owned().await;
-                let result = run_child(&line, family, nodes).await;
-                drop(permit);
-                result
+                let _permit = permits.acquire_owned().await;
+                ((family, nodes), run_child(family.name(), nodes, &words, out.as_deref()).await)
             });
         }
     }
-    let mut table = Vec::new();
-    while let Some(result) = runs.join_next().await {
-        let result = result.map_err(|error| Failure::new(error.to_string()))??;
-        println!("done: {} {}: {}", result.family, result.nodes, result.summary);
-        table.push(result);
+    let mut ended = runs.join_all().await;
+    ended.sort_by_key(|(order, _)| *order);
+    let mut table = ended.into_iter().map(|(_, result)| result).collect::<Outcome<Vec<_>>>()?;
+    if line.results.is_some() {
+        let words = ["partitions", "--no-open"].map(str::to_owned);
+        table.push(run_child("partitions", 5, &words, out.as_deref()).await?);
     }
-    table.sort_by_key(|result| (result.family, result.nodes));
-    println!();
+    note("");
     let mut worst = RunStatus::Valid;
-    for result in &table {
-        let end = match result.code {
-            Some(0) => RunStatus::Valid,
-            Some(1) => RunStatus::Invalid,
-            Some(3) => RunStatus::Skipped,
-            Some(5) => RunStatus::Unknown,
-            _ => RunStatus::Rejected,
-        };
-        println!("{:16} {}  {:9} {}", result.family, result.nodes, end.label(), result.summary);
-        if !(end == RunStatus::Skipped && line.allow_missing) {
-            worst = worst.max(end);
+    for RunResult { row, end, summary } in &table {
+        note(format!("{:16} {}  {:9} {summary}", row.name, row.nodes, row.verdict));
+        if !(*end == RunStatus::Skipped && line.allow_missing) {
+            worst = worst.max(*end);
         }
+    }
+    if let Some(path) = &line.results {
+        scratch.disable_cleanup(worst > RunStatus::Skipped);
+        let rows: Vec<Row> = table.into_iter().map(|result| result.row).collect();
+        results::write(path, &command_line(), &rows)?;
     }
     Ok(worst.code())
 }
 
-#[expect(clippy::print_stdout, reason = "a tool for a terminal")]
-async fn run_child(line: &Line, family: Family, nodes: usize) -> Outcome<RunResult> {
+fn arguments(line: &Line, family: Family, nodes: usize) -> Vec<String> {
+    let Line { minutes, rate, .. } = line;
+    let workloads = Vec::from_iter(line.workloads.iter().map(|it| it.name())).join(",");
+    let mut words = format!(
+        "jepsen --family {family} --nodes {nodes} --minutes {minutes} --rate {rate} --workloads {workloads}"
+    );
+    words.extend(line.rng_seed.map(|rng_seed| format!(" --rng-seed {rng_seed}")));
+    for (is_given, flag) in [
+        (line.in_memory, " --in-memory"),
+        (line.no_embedded, " --no-embedded"),
+        (line.light, " --light"),
+        (line.brief, " --brief"),
+    ] {
+        words.extend(is_given.then_some(flag));
+    }
+    words.split(' ').map(str::to_owned).collect()
+}
+
+async fn run_child(
+    name: &str,
+    nodes: usize,
+    words: &[String],
+    out: Option<&Path>,
+) -> Outcome<RunResult> {
     let mut command = Command::new(std::env::current_exe()?);
-    let workloads: Vec<&str> = line.workloads.iter().map(|workload| workload.name()).collect();
-    command.args(["jepsen", "--family", family.name(), "--nodes", &nodes.to_string()]);
-    command.args(["--minutes", &line.minutes.to_string(), "--rate", &line.rate.to_string()]);
-    command.args(["--workloads", &workloads.join(",")]);
-    if let Some(rng_seed) = line.rng_seed {
-        command.args(["--rng-seed", &rng_seed.to_string()]);
+    command.args(words);
+    let folder = out.map(|out| out.join(format!("{name}-{nodes}")));
+    if let Some(folder) = &folder {
+        Figures::remove(folder);
+        command.arg("--out").arg(folder);
     }
-    if let Some(out) = &line.out {
-        command.arg("--out").arg(out.join(format!("{family}-{nodes}")));
-    }
-    for (is_given, flag) in [(line.in_memory, "--in-memory"), (line.no_embedded, "--no-embedded")] {
-        command.args(is_given.then_some(flag));
-    }
-    command.args(line.light.then_some("--light"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn()?;
     let (mut summary, mut last) = (None, String::new());
@@ -95,10 +111,18 @@ async fn run_child(line: &Line, family: Family, nodes: usize) -> Outcome<RunResu
             if text.starts_with("jepsen: ") || text.starts_with("left out: ") {
                 summary = Some(text.clone());
             }
-            println!("{family} {nodes}: {text}");
+            note(format!("{name} {nodes}: {text}"));
             last = text;
         }
     }
-    let code = child.wait().await?.code();
-    Ok(RunResult { family, nodes, code, summary: summary.unwrap_or(last) })
+    let end = match child.wait().await?.code() {
+        Some(0) => RunStatus::Valid,
+        Some(1) => RunStatus::Invalid,
+        Some(3) => RunStatus::Skipped,
+        Some(5) => RunStatus::Unknown,
+        _ => RunStatus::Rejected,
+    };
+    let figures = folder.as_deref().and_then(Figures::load);
+    let row = Row { name: name.to_owned(), nodes, figures, verdict: end.label() };
+    Ok(RunResult { row, end, summary: summary.unwrap_or(last) })
 }

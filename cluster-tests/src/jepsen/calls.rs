@@ -35,7 +35,7 @@ pub(super) fn request(key: &str, call: &Call) -> Option<Words> {
             words(&["SET", key, &number(value), "PX", &ttl_ms.to_string()])
         }
         Call::Persist => words(&["PERSIST", key]),
-        Call::Publish { .. } => return None,
+        Call::Publish { .. } | Call::Join | Call::Leave | Call::Rooms => return None,
     })
 }
 
@@ -62,6 +62,7 @@ pub(super) fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
         Call::Increment(_) | Call::Append(_) | Call::Publish { .. } => {
             reply.integer().map(Answer::Number)
         }
+        Call::Join | Call::Leave | Call::Rooms => None,
         Call::Count => match value(reply)? {
             None => Some(Answer::Number(0)),
             Some(count) => i64::try_from(count).ok().map(Answer::Number),

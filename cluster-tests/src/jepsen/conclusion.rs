@@ -7,7 +7,8 @@ use quorate::time::Clock;
 
 use super::janitor::KeyChecker;
 use super::journal::Journal;
-use super::nemesis::FaultEnv;
+use super::nemesis::{Family, FaultEnv};
+use super::results::Figures;
 use super::run::Setup;
 use super::verdict::{RunStatus, VerdictTotals};
 use crate::check::report::{self, Judgement, RunSummary};
@@ -28,10 +29,13 @@ pub(super) struct Conclusion {
     pub(super) reasons: Vec<String>,
     /// Further lines of the summary.
     pub(super) remarks: Vec<String>,
+    /// What this machine could not do, and why.
+    pub(super) left_out: Vec<String>,
     /// How long the clients ran.
     pub(super) elapsed: Duration,
     name: String,
     nodes: usize,
+    rng_seed: u64,
     folder: PathBuf,
     /// Whether the folder stays even if the run passes.
     is_kept: bool,
@@ -53,7 +57,9 @@ impl Conclusion {
         Ok(Self {
             reasons: Vec::new(),
             remarks: Vec::new(),
+            left_out: Vec::new(),
             elapsed: Duration::ZERO,
+            rng_seed: setup.rng_seed,
             name: setup.name.clone(),
             nodes,
             folder,
@@ -73,15 +79,17 @@ impl Conclusion {
         self.reasons.extend(journal.recorder.flush().err().map(|failure| failure.to_string()));
         let totals = checker.take_totals();
         let end = match () {
-            () if totals.finding_count > 0 => RunStatus::Invalid,
-            () if totals.is_unknown => RunStatus::Unknown,
+            () if totals.finding_count() > 0 => RunStatus::Invalid,
+            () if totals.verdict.unknown => RunStatus::Unknown,
             () if !self.reasons.is_empty() => RunStatus::Rejected,
             () => RunStatus::Valid,
         };
         let mut lines = self.remarks.clone();
-        lines.extend(totals.findings.iter().map(|finding| format!("FOUND: {finding}")));
-        if totals.finding_count > 0 {
-            lines.push(format!("FOUND: {} findings in all", totals.finding_count));
+        lines.extend(self.left_out.iter().map(|text| format!("left out: {text}")));
+        lines.extend(totals.verdict.findings.iter().map(|finding| format!("FOUND: {finding}")));
+        lines.extend(totals.verdict.undecided.iter().map(|text| format!("undecided: {text}")));
+        if totals.finding_count() > 0 {
+            lines.push(format!("FOUND: {} findings in all", totals.finding_count()));
         }
         lines.extend(self.reasons.iter().map(|reason| format!("REJECTED: {reason}")));
         lines.extend(figure_lines(journal));
@@ -89,7 +97,15 @@ impl Conclusion {
         if end == RunStatus::Valid && !self.is_kept {
             std::fs::remove_dir_all(&self.folder)?;
         } else {
-            self.write_report(&totals, end, &lines)?;
+            let figures = Figures {
+                operations: journal.counts().total(),
+                faults: installed_faults(env),
+                checked_writes: totals.checked_writes,
+                lost_writes: totals.lost_writes,
+                longest_outage: self.write_report(&totals, end, &env.group.program)?,
+                left_out: self.left_out,
+            };
+            figures.save(&self.folder)?;
             lines.push(format!("history.jsonl and report.html are in {}", self.folder.display()));
         }
         if end != RunStatus::Valid {
@@ -98,20 +114,32 @@ impl Conclusion {
         Ok(Report { end, lines })
     }
 
-    fn write_report(&self, totals: &VerdictTotals, end: RunStatus, lines: &[String]) -> Outcome {
-        let judgement = match end {
-            RunStatus::Valid => Judgement::Passed,
-            RunStatus::Invalid => Judgement::Broken,
-            RunStatus::Unknown | RunStatus::Rejected | RunStatus::Skipped => Judgement::Unknown,
-        };
-        let mut summary = RunSummary {
-            title: format!("{}, {} nodes", self.name, self.nodes),
-            command: std::env::args().collect::<Vec<_>>().join(" "),
-            judgement,
-            remarks: lines.to_vec(),
+    /// Writes the report, and returns the longest outage.
+    fn write_report(
+        &self,
+        totals: &VerdictTotals,
+        end: RunStatus,
+        program: &Path,
+    ) -> Outcome<Duration> {
+        let mut command = command_line();
+        let has_own_seed = self.is_kept && !command.contains("--rng-seed");
+        if has_own_seed {
+            command += &format!(" --rng-seed {}", self.rng_seed);
+        }
+        let lost = format!("{} of {} to sets and lists", totals.lost_writes, totals.checked_writes);
+        let build = program.parent().and_then(Path::file_name).unwrap_or_default().display();
+        let summary = RunSummary {
+            title: format!("quorate under faults, {} nodes", self.nodes),
+            command,
+            remarks: self.reasons.clone(),
+            left_out: self.left_out.clone(),
+            figures: vec![("lost writes".into(), lost), ("build".into(), build.to_string())],
             ..RunSummary::default()
         };
-        totals.findings.iter().for_each(|text| summary.add_finding(text));
+        let mut summary = summary.with_verdict(&totals.verdict);
+        if end == RunStatus::Rejected {
+            summary.judgement = Judgement::Unknown;
+        }
         report::write_from_file(&self.folder.join("report.html"), &self.history_file(), &summary)
     }
 
@@ -140,6 +168,20 @@ impl Conclusion {
             end.label()
         )
     }
+}
+
+/// Returns the command that has started this run.
+pub(super) fn command_line() -> String {
+    let is_release =
+        std::env::current_exe().is_ok_and(|it| it.iter().any(|part| part == "release"));
+    let run = if is_release { "cluster-tests/run --release" } else { "cluster-tests/run" };
+    std::env::args().skip(1).fold(run.to_owned(), |line, word| format!("{line} {word}"))
+}
+
+/// Counts the faults whose effect was seen. A mix counts by its parts.
+fn installed_faults(env: &FaultEnv) -> usize {
+    let is_part = |family| !matches!(family, Family::Mixed | Family::MixedAlive);
+    env.modes.counts().filter(|(family, ..)| is_part(*family)).map(|it| it.2.installed).sum()
 }
 
 fn figure_lines(journal: &Journal) -> Vec<String> {

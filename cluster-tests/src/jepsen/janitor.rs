@@ -52,7 +52,7 @@ impl KeyChecker {
     pub(crate) async fn check(&self, workload: Workload, key: String) {
         let Ok(_permit) = self.permits.acquire().await else { return };
         let lines = self.journal.take(workload, &key);
-        let task = tokio::task::spawn_blocking(move || super::verdict::check_key(workload, &lines));
+        let task = tokio::task::spawn_blocking(move || VerdictTotals::of_key(&lines));
         match task.await {
             Ok(verdict) => {
                 self.sum.lock().unwrap_or_else(PoisonError::into_inner).add(verdict);

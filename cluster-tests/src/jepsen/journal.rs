@@ -265,7 +265,9 @@ impl Journal {
         state.checked.insert(key.to_owned());
         let first = key_lines.iter().map(start_time).min().unwrap_or(0).saturating_sub(LOOKBACK);
         let is_relevant = |line: &&Line| match workload {
-            Workload::Bound | Workload::Expiry => !matches!(line, Line::Lost { .. }),
+            Workload::Bound | Workload::Expiry | Workload::Colyseus => {
+                !matches!(line, Line::Lost { .. })
+            }
             Workload::PubSub => line.at() >= first,
             _ => false,
         };

@@ -52,9 +52,13 @@ pub(crate) struct LoadConfig {
 impl LoadConfig {
     /// Describes the load of a run with random faults.
     pub(super) fn restless(workloads: &[Workload], rate: u32) -> Self {
-        let clients = workloads.len() * RESTLESS_CLIENTS;
+        let clients = on_redis_port(workloads).count() * RESTLESS_CLIENTS;
         Self { workloads: workloads.to_vec(), clients, rate, style: Style::Restless }
     }
+}
+
+fn on_redis_port(workloads: &[Workload]) -> impl Iterator<Item = &Workload> {
+    workloads.iter().filter(|workload| **workload != Workload::Colyseus)
 }
 
 /// The running clients, subscribers and janitor.
@@ -76,8 +80,9 @@ impl Load {
         endpoints: &watch::Receiver<Vec<Endpoint>>,
         rng: &mut Rng,
     ) -> Self {
-        let per_workload = config.clients.div_ceil(config.workloads.len().max(1));
-        let count = u32::try_from(per_workload * config.workloads.len()).unwrap_or(u32::MAX);
+        let workloads = on_redis_port(&config.workloads).count();
+        let per_workload = config.clients.div_ceil(workloads.max(1));
+        let count = u32::try_from(per_workload * workloads).unwrap_or(u32::MAX);
         let shared = Arc::new(Clients {
             style: config.style,
             endpoints: endpoints.clone(),
@@ -89,7 +94,7 @@ impl Load {
         let mut pools = Vec::new();
         let mut clients = Vec::new();
         let mut homes = slots.iter().copied().cycle();
-        for workload in &config.workloads {
+        for workload in on_redis_port(&config.workloads) {
             for first in (0..per_workload).step_by(CLIENTS_PER_POOL) {
                 let pool = ClientPool::new(*workload, &checker.journal, retired_tx.clone());
                 for home in homes.by_ref().take(CLIENTS_PER_POOL.min(per_workload - first)) {

@@ -27,8 +27,11 @@ mod journal;
 mod load;
 mod monitor;
 pub mod nemesis;
+mod partitions;
 mod plan;
+mod players;
 mod random_faults;
+mod results;
 mod run;
 mod samples;
 mod subscribers;
@@ -47,6 +50,7 @@ pub(crate) use self::journal::operation;
 use self::load::LoadConfig;
 pub(crate) use self::load::Style;
 use self::nemesis::Family;
+pub use self::partitions::{PartitionsLine, partitions};
 pub(crate) use self::plan::Plan;
 use self::random_faults::Options;
 pub(crate) use self::run::{Run, SETTLE_DEADLINE};
@@ -68,7 +72,7 @@ pub struct Line {
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     /// Duration of the run
-    #[arg(long, default_value_t = 10.0)]
+    #[arg(long, default_value = "10", value_parser = parse_duration)]
     minutes: f64,
     /// Target rate of successful operations per second
     #[arg(long, default_value_t = 1000)]
@@ -110,13 +114,16 @@ pub struct Line {
     /// How many runs of --all execute at a time
     #[arg(long, default_value_t = 1, requires = "all")]
     parallel: usize,
+    /// Also run `partitions`, and write the figures of all runs to this Markdown file
+    #[arg(long, value_name = "FILE", requires = "all")]
+    results: Option<PathBuf>,
 }
 
 /// The command line of a long run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct SoakLine {
     /// Duration of the run
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value = "1", value_parser = parse_duration)]
     hours: f64,
     /// How many nodes there are: 3 or 5
     #[arg(long, default_value_t = 5)]
@@ -144,19 +151,17 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     if line.all {
         return all::run(line).await;
     }
+    let time = Duration::from_secs_f64(line.minutes * 60.0);
+    let load = LoadConfig::restless(&line.workloads, line.rate);
     let options = Options {
-        family: line.family,
-        nodes: line.nodes,
-        time: Duration::from_secs_f64(line.minutes * 60.0),
-        load: LoadConfig::restless(&line.workloads, line.rate),
         rng_seed: line.rng_seed,
         is_durable: !line.in_memory,
         has_embedded: !line.no_embedded,
         out: line.out.clone(),
-        is_soak: false,
         has_light_nodes: line.light,
         is_brief: line.brief,
         audits_logs: line.audit_logs,
+        ..Options::new(&[line.family], line.nodes, time, load)
     };
     run_in_namespaces(&options, line.no_network, line.allow_missing).await
 }
@@ -167,19 +172,13 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
 /// As [`run`].
 pub async fn soak(line: &SoakLine) -> Outcome<ExitCode> {
     check_nodes(line.nodes)?;
+    let time = Duration::from_secs_f64(line.hours * 3600.0);
+    let load = LoadConfig::restless(&Workload::ALL, line.rate);
     let options = Options {
-        family: line.family,
-        nodes: line.nodes,
-        time: Duration::from_secs_f64(line.hours * 3600.0),
-        load: LoadConfig::restless(&Workload::ALL, line.rate),
         rng_seed: line.rng_seed,
-        is_durable: true,
-        has_embedded: true,
         out: line.out.clone(),
         is_soak: true,
-        has_light_nodes: false,
-        is_brief: false,
-        audits_logs: false,
+        ..Options::new(&[line.family], line.nodes, time, load)
     };
     run_in_namespaces(&options, false, false).await
 }
@@ -213,4 +212,10 @@ async fn run_in_namespaces(
 
 fn check_nodes(nodes: usize) -> Outcome {
     ensure(matches!(nodes, 3 | 5), || format!("{nodes} nodes: there can be 3 or 5"))
+}
+
+/// Parses a number of minutes or hours.
+fn parse_duration(text: &str) -> Result<f64, String> {
+    let number = text.parse().ok().filter(|number| (0.0..=100_000.0).contains(number));
+    number.ok_or_else(|| "it must be a number from 0 to 100000".to_owned())
 }

@@ -2,12 +2,11 @@
 //!
 //! Exit code 0 means that all required faults happened, the history is complete, and no checker
 //! found a violation or gave up.
+#![expect(clippy::wildcard_enum_match_arm, reason = "only operations count, here and later")]
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use super::workload::Workload;
-use crate::check::history::Line;
+use crate::check::history::{Answer, Call, Line};
 use crate::check::{self, Rules, Verdict};
 
 /// How many findings are kept with their text.
@@ -52,74 +51,107 @@ impl RunStatus {
     }
 }
 
-/// Checks the history of one key.
-pub(super) fn check_key(_workload: Workload, lines: &[Line]) -> Verdict {
-    // The Redis port does not notify clients when the node loses its session.
-    check::check(lines, &Rules { sessions_are_told: false, ..Rules::default() })
-}
-
 /// The combined verdicts of all keys of a run.
 #[derive(Debug, Default)]
 pub(super) struct VerdictTotals {
     /// Number of keys checked.
     pub(super) keys: u64,
-    /// Number of operations or messages checked, by checker.
-    pub(super) checked: BTreeMap<String, u64>,
-    /// Descriptions of violations and undecided checks.
-    pub(super) findings: Vec<String>,
-    pub(super) finding_count: u64,
-    /// Whether a checker gave up.
-    pub(super) is_unknown: bool,
+    pub(super) verdict: Verdict,
+    /// The acknowledged writes to sets and lists that a later read had to show.
+    pub(super) checked_writes: u64,
+    /// How many of those were missing from it.
+    pub(super) lost_writes: u64,
 }
 
 impl VerdictTotals {
-    pub(super) fn add(&mut self, verdict: Verdict) {
-        self.keys += 1;
-        let undecided = verdict.undecided.iter().map(|text| format!("undecided: {text}"));
-        let findings = verdict.findings.iter().map(ToString::to_string).chain(undecided);
-        let room = FINDINGS_MAX.saturating_sub(self.findings.len());
-        self.findings.extend(findings.take(room));
-        self.is_unknown |= verdict.unknown;
-        for (checker, count) in verdict.counts {
-            self.finding_count += count.findings;
-            *self.checked.entry(checker.to_owned()).or_default() += count.operations;
-        }
+    /// Checks the history of one key.
+    pub(super) fn of_key(lines: &[Line]) -> Self {
+        // The Redis port does not notify clients when the node loses its session.
+        let verdict = check::check(lines, &Rules { sessions_are_told: false, ..Rules::default() });
+        let (checked_writes, lost_writes) = count_lost_writes(lines);
+        Self { keys: 1, verdict, checked_writes, lost_writes }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.verdict.merge(other.verdict, FINDINGS_MAX);
+        self.checked_writes += other.checked_writes;
+        self.lost_writes += other.lost_writes;
+    }
+
+    pub(super) fn finding_count(&self) -> u64 {
+        self.verdict.counts.values().map(|count| count.findings).sum()
     }
 
     /// Formats the number of operations that each checker examined.
     pub(super) fn checkers(&self) -> String {
-        let parts = self.checked.iter().map(|(checker, count)| format!("{checker} {count}"));
+        let counts = self.verdict.counts.iter();
+        let parts = counts.map(|(checker, count)| format!("{checker} {}", count.operations));
         parts.collect::<Vec<_>>().join(", ")
     }
 }
 
+/// Counts the elements that the last whole read of a set or list must have, and those that it lacks.
+fn count_lost_writes(lines: &[Line]) -> (u64, u64) {
+    let operations = lines.iter().filter_map(|line| match line {
+        Line::Operation(operation) => Some(operation),
+        _ => None,
+    });
+    let reads = operations.clone().filter_map(|it| match (&it.call, it.answer()) {
+        (Call::Members | Call::Range, Some(Answer::Values(values))) => Some((it.invoked, values)),
+        _ => None,
+    });
+    let Some((read_at, values)) = reads.max() else { return (0, 0) };
+    let may_be_removed =
+        |value| operations.clone().any(|it| it.call == Call::Remove(value) && !it.is_failed());
+    let (mut checked, mut lost) = (0, 0);
+    for write in operations.clone().filter(|it| it.is_ok() && it.returned < read_at) {
+        if let Call::Add(value) | Call::Append(value) = write.call
+            && !may_be_removed(value)
+        {
+            checked += 1;
+            lost += u64::from(!values.contains(&value));
+        }
+    }
+    (checked, lost)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{Journal, operation};
+    use super::super::journal::operation;
     use super::*;
-    use crate::check::history::{Answer, Call, Outcome as Known};
+    use crate::check::history::Outcome as Known;
 
-    fn check_read(read: Option<u64>) -> VerdictTotals {
-        let book = Journal::new(crate::jepsen::Style::Restless);
-        let steps = [
-            (1, Call::Write(7), (10, 20), Answer::None),
-            (2, Call::Read, (30, 40), Answer::Value(read)),
-        ];
-        for (client, call, times, answer) in steps {
-            let done = operation(client, 1, "register-1", call, times, Known::Ok(answer));
-            book.record_op(Workload::Register, done);
-        }
-        let mut sum = VerdictTotals::default();
-        sum.add(check_key(Workload::Register, &book.take(Workload::Register, "register-1")));
-        assert!(book.live_keys().is_empty());
-        sum
+    /// Checks calls that follow each other.
+    fn check_calls(calls: Vec<(Call, Answer)>) -> VerdictTotals {
+        let line = |(at, (call, answer))| {
+            Line::Operation(operation(1, 1, "key", call, (at * 10, at * 10 + 5), Known::Ok(answer)))
+        };
+        VerdictTotals::of_key(&(0..).zip(calls).map(line).collect::<Vec<_>>())
     }
 
     #[test]
     fn only_a_stale_read_is_reported() {
-        let sum = check_read(Some(7));
-        assert_eq!((sum.keys, sum.finding_count, sum.is_unknown), (1, 0, false));
-        assert!(check_read(None).finding_count > 0);
+        let findings = |read| {
+            let calls = vec![(Call::Write(7), Answer::None), (Call::Read, Answer::Value(read))];
+            check_calls(calls).finding_count()
+        };
+        assert_eq!([Some(7), None].map(findings), [0, 1]);
+    }
+
+    #[test]
+    fn a_write_is_lost_only_if_nobody_removed_it_and_a_later_read_lacks_it() {
+        let write = |call| (call, Answer::None);
+        let totals = check_calls(vec![
+            write(Call::Add(1)),
+            write(Call::Add(2)),
+            write(Call::Add(3)),
+            write(Call::Remove(3)),
+            (Call::Members, Answer::Values(vec![1])),
+            write(Call::Add(4)),
+        ]);
+        assert_eq!((totals.checked_writes, totals.lost_writes), (2, 1));
+        assert!(totals.finding_count() > 0);
     }
 
     #[test]

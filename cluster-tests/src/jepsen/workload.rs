@@ -28,10 +28,12 @@ pub enum Workload {
     Expiry,
     Bound,
     PubSub,
+    /// Players of a Colyseus game, who are not clients of the Redis port; see `players`.
+    Colyseus,
 }
 
 impl Workload {
-    /// All workloads.
+    /// All workloads but [`Workload::Colyseus`], which needs Node.js.
     pub const ALL: [Self; 8] = [
         Self::Register,
         Self::Set,
@@ -55,6 +57,7 @@ impl Workload {
             Self::Expiry => "expiry",
             Self::Bound => "bound",
             Self::PubSub => "pubsub",
+            Self::Colyseus => "colyseus",
         }
     }
 
@@ -68,7 +71,7 @@ impl Workload {
         match self {
             Self::Register | Self::Expiry | Self::Bound => 400,
             Self::Hash => 300,
-            Self::Counter | Self::PubSub => 800,
+            Self::Counter | Self::PubSub | Self::Colyseus => 800,
             Self::Set | Self::List => 200,
         }
     }
@@ -88,7 +91,7 @@ impl Workload {
             Self::Counter => Some(Call::Count),
             Self::List => Some(Call::Range),
             Self::Bound => Some(Call::BoundFields),
-            Self::PubSub => None,
+            Self::PubSub | Self::Colyseus => None,
         }
     }
 
@@ -144,6 +147,7 @@ impl Workload {
                 _ => Call::BoundFields,
             },
             Self::PubSub => Call::Publish { number: values.fresh() },
+            Self::Colyseus => Call::Rooms,
         }
     }
 }
@@ -158,8 +162,9 @@ impl FromStr for Workload {
     type Err = Failure;
 
     fn from_str(text: &str) -> Result<Self, Failure> {
-        let names = || Self::ALL.map(Self::name).join(", ");
-        let matching = Self::ALL.into_iter().find(|workload| workload.name() == text);
+        let all = || Self::ALL.into_iter().chain([Self::Colyseus]);
+        let names = || Vec::from_iter(all().map(Self::name)).join(", ");
+        let matching = all().find(|workload| workload.name() == text);
         matching.ok_or_else(|| Failure::new(format!("no workload '{text}'; there are {}", names())))
     }
 }

@@ -122,6 +122,12 @@ pub enum Call {
         /// The sequence number, increasing per client.
         number: u64,
     },
+    /// Matchmaking: takes a seat in a room. Answer: `Seat`.
+    Join,
+    /// Matchmaking: the client gives up its seat, or has lost its connection. Answer: `None`.
+    Leave,
+    /// Matchmaking: lists all rooms. Answer: `Values`.
+    Rooms,
 }
 
 /// The answer to an operation.
@@ -140,6 +146,17 @@ pub enum Answer {
     Values(Vec<u64>),
     /// Fields and their values.
     Pairs(Vec<(u32, u64)>),
+    /// A seat in a room.
+    Seat {
+        /// The room's number.
+        room: u64,
+        /// The node whose process has the room.
+        host: u8,
+        /// The most players that the room has had at once.
+        players: u32,
+        /// How many players the room allows.
+        seats: u32,
+    },
 }
 
 /// The cause that a node reports for lost messages.
@@ -375,11 +392,12 @@ impl Operation {
     }
 
     /// Returns `true` if the operation succeeded, and a majority of the voters must have agreed to
-    /// it. A comparison that fails may end before its write, and messages bypass the log.
+    /// it. A comparison that fails may end before its write, and messages and seats may bypass the log.
     #[must_use]
     pub const fn is_logged_write(&self) -> bool {
         match (&self.call, self.answer()) {
-            (Call::Cas { .. }, Some(Answer::Yes(false))) | (Call::Publish { .. }, _) => false,
+            (Call::Cas { .. }, Some(Answer::Yes(false)))
+            | (Call::Publish { .. } | Call::Join | Call::Leave, _) => false,
             (call, answer) => answer.is_some() && !call.is_read(),
         }
     }
@@ -403,7 +421,8 @@ impl Call {
             | Self::Fields
             | Self::Count
             | Self::Range
-            | Self::BoundFields => true,
+            | Self::BoundFields
+            | Self::Rooms => true,
             Self::Write(_)
             | Self::Cas { .. }
             | Self::Delete
@@ -416,7 +435,9 @@ impl Call {
             | Self::WriteFor { .. }
             | Self::Persist
             | Self::Bind { .. }
-            | Self::Publish { .. } => false,
+            | Self::Publish { .. }
+            | Self::Join
+            | Self::Leave => false,
         }
     }
 }

@@ -47,8 +47,15 @@ pub(super) struct ReportData {
     pub(super) overflow: u64,
     /// The latest timestamp, in seconds.
     pub(super) end: f64,
+    /// The times without an acknowledged write that reach [`OUTAGE_MIN`], in seconds.
+    outages: Vec<(f64, f64)>,
+    /// The longest time without one, in seconds.
+    pub(super) longest_outage: f64,
+    last_write: Option<f64>,
 }
 
+/// Shorter times between two writes, in seconds, also occur without a fault.
+pub(super) const OUTAGE_MIN: f64 = 0.1;
 const REASONS_MAX: usize = 30;
 
 impl ReportData {
@@ -67,6 +74,9 @@ impl ReportData {
             }
             Line::Operation(operation) => {
                 self.bins.add(operation);
+                if operation.is_logged_write() {
+                    self.add_write(seconds(operation.returned));
+                }
                 let counts = self.calls.entry(call_name(&operation.call)).or_default();
                 let (index, outcome, reason) = match &operation.outcome {
                     Outcome::Ok(_) => (0, "ok", None),
@@ -104,6 +114,23 @@ impl ReportData {
         }
     }
 
+    fn add_write(&mut self, at: f64) {
+        let last = self.last_write.unwrap_or(at);
+        self.longest_outage = self.longest_outage.max(at - last);
+        if at - last >= OUTAGE_MIN {
+            self.outages.push((last, at));
+        }
+        self.last_write = Some(at.max(last));
+    }
+
+    /// Returns the length of the longest outage that overlaps `fault`.
+    pub(super) fn outage_during(&self, fault: &Fault) -> Option<f64> {
+        let first = self.outages.partition_point(|(_, to)| *to < fault.from);
+        let until = fault.until.unwrap_or(self.end);
+        let during = self.outages[first..].iter().take_while(|(from, _)| *from <= until);
+        during.map(|(from, to)| to - from).max_by(f64::total_cmp)
+    }
+
     fn count_reason(&mut self, outcome: &'static str, text: &str) {
         // Mask digits, so that errors that differ only in numbers are grouped.
         let text: String = text.chars().map(|c| if c.is_ascii_digit() { '#' } else { c }).collect();
@@ -128,10 +155,16 @@ impl ReportData {
         let key = (at, family.to_owned());
         let known = self.fault_index.get(&key).and_then(|index| self.faults.get_mut(*index));
         let until = until.map(seconds);
-        if let Some(fault) = known.filter(|fault| until.is_some() && fault.until.is_none()) {
+        // A line without a text only announces a fault, which the next line describes.
+        let is_continued = |fault: &&mut Fault| {
+            fault.until.is_none() && (until.is_some() || fault.text.is_empty())
+        };
+        if let Some(fault) = known.filter(is_continued) {
             fault.until = until;
             fault.outcome = outcome;
-            if !fault.text.contains(text) {
+            if fault.text.is_empty() {
+                text.clone_into(&mut fault.text);
+            } else if !fault.text.contains(text) {
                 fault.text = format!("{}; {text}", fault.text);
             }
             return;
@@ -186,5 +219,8 @@ fn call_name(call: &Call) -> &'static str {
         Call::Bind { .. } => "bind",
         Call::BoundFields => "bound fields",
         Call::Publish { .. } => "publish",
+        Call::Join => "join a room",
+        Call::Leave => "leave a room",
+        Call::Rooms => "list the rooms",
     }
 }

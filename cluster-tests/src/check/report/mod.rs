@@ -14,6 +14,7 @@ mod timeline;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use self::collect::ReportData;
 pub use self::summary::{Judgement, ReportFinding, RunSummary};
@@ -58,11 +59,12 @@ pub fn run(line: &Line) -> Outcome {
     Ok(())
 }
 
-/// Streams the history file `source` and writes its report to `path`.
+/// Streams the history file `source` and writes its report to `path`. Returns the longest time in
+/// which no write was acknowledged.
 ///
 /// # Errors
 /// When reading the history or writing the report fails.
-pub fn write_from_file(path: &Path, source: &Path, summary: &RunSummary) -> Outcome {
+pub fn write_from_file(path: &Path, source: &Path, summary: &RunSummary) -> Outcome<Duration> {
     let with_path = |failure: Failure| failure.during(source.display());
     let file = std::fs::File::open(source).map_err(|error| with_path(error.into()))?;
     let mut run = ReportData::default();
@@ -70,7 +72,8 @@ pub fn write_from_file(path: &Path, source: &Path, summary: &RunSummary) -> Outc
         history::parse(&text?).map_err(with_path)?.iter().for_each(|line| run.add(line));
     }
     run.sort();
-    Ok(std::fs::write(path, page::render(&run, summary))?)
+    std::fs::write(path, page::render(&run, summary))?;
+    Ok(Duration::from_secs_f64(run.longest_outage))
 }
 
 /// Writes the report of a run to a file.
@@ -109,7 +112,8 @@ h1{font-size:20px}h2{font-size:16px;margin-top:28px}code,pre{font:12px/1.5 ui-mo
 pre{white-space:pre-wrap;border:1px solid var(--grid);padding:8px;border-radius:4px}
 table{border-collapse:collapse}td,th{text-align:left;padding:3px 12px 3px 0;border-bottom:1px solid var(--grid);vertical-align:top}
 td.n,th.n{text-align:right;font-variant-numeric:tabular-nums}.soft{color:var(--soft)}.bad{color:var(--bad)}.good{color:var(--good)}
-svg{display:block;margin:8px 0}.scroll{max-height:420px;overflow:auto}
+.verdict{font-size:18px;font-weight:600;border:2px solid;border-radius:6px;padding:10px 14px}summary{cursor:pointer;margin:6px 0}
+td.n{white-space:nowrap}svg{display:block;margin:8px 0}.scroll{max-height:420px;overflow:auto}
 ";
 
 #[cfg(test)]

@@ -2,8 +2,10 @@
 //!
 //! An unchecked run is never shown as passed.
 
-use crate::check::Verdict;
+use std::collections::BTreeMap;
+
 use crate::check::history::Line;
+use crate::check::{Count, Verdict};
 
 /// The title, verdict and statistics of a run.
 #[derive(Debug, Clone, Default)]
@@ -16,21 +18,17 @@ pub struct RunSummary {
     pub judgement: Judgement,
     /// The violations found.
     pub findings: Vec<ReportFinding>,
-    /// Checker statistics and inconclusive checks.
+    /// What each checker has examined and found.
+    pub counts: BTreeMap<&'static str, Count>,
+    /// Inconclusive checks, and other reasons why the run proves less than it should.
     pub remarks: Vec<String>,
+    /// What this machine could not do, and why.
+    pub left_out: Vec<String>,
     /// Extra rows of the statistics table, as name and value.
     pub figures: Vec<(String, String)>,
 }
 
 impl RunSummary {
-    /// Adds a finding. The first line of `text` is its heading.
-    pub fn add_finding(&mut self, text: &str) {
-        let mut lines = text.lines();
-        let text = lines.next().unwrap_or_default().to_owned();
-        let details = lines.map(str::to_owned).collect();
-        self.findings.push(ReportFinding { text, lines: Vec::new(), details });
-    }
-
     /// Adds the checkers' verdict.
     #[must_use]
     pub fn with_verdict(mut self, verdict: &Verdict) -> Self {
@@ -42,13 +40,9 @@ impl RunSummary {
         self.findings.extend(verdict.findings.iter().map(|finding| ReportFinding {
             text: format!("{}: {}: {}", finding.checker, finding.key, finding.text),
             lines: finding.lines.clone(),
-            details: Vec::new(),
         }));
         self.remarks.extend(verdict.undecided.iter().map(|text| format!("undecided: {text}")));
-        self.remarks.extend(verdict.counts.iter().map(|(checker, count)| {
-            let (operations, parts, findings) = (count.operations, count.parts, count.findings);
-            format!("{checker}: {operations} operations in {parts} parts, {findings} findings")
-        }));
+        self.counts.clone_from(&verdict.counts);
         self
     }
 }
@@ -74,6 +68,4 @@ pub struct ReportFinding {
     pub text: String,
     /// The history lines that prove the violation.
     pub lines: Vec<Line>,
-    /// Additional lines of text.
-    pub details: Vec<String>,
 }

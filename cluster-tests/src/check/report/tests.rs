@@ -2,6 +2,7 @@
 
 use super::plot::tests::assert_well_formed;
 use super::*;
+use crate::check::Count;
 use crate::check::history::{
     Answer, Call, FaultOutcome, Head, Line, Operation, Outcome as Known, ProcessEvent,
 };
@@ -79,9 +80,10 @@ fn summary() -> RunSummary {
         findings: vec![ReportFinding {
             text: format!("a stale read {HOSTILE}"),
             lines: vec![Line::Operation(operation(7)), Line::Operation(operation(8))],
-            details: vec![format!("more {HOSTILE}")],
         }],
-        remarks: vec!["register: 9 operations".into()],
+        counts: [("counter", Count { parts: 1, operations: 9, findings: 1 })].into(),
+        remarks: vec![format!("undecided: {HOSTILE}")],
+        left_out: vec![format!("halves: {HOSTILE}")],
         figures: vec![("write gap".into(), HOSTILE.into())],
     }
 }
@@ -91,20 +93,45 @@ fn every_fault_leader_event_and_finding_is_on_the_page() {
     let page = html(&history(1000), &summary());
     for family in ["kill", "pause", "clock", "halves (skipped)", "halves (indeterminate)"] {
         assert!(page.contains(&format!("<title>{family}, ")), "{family}");
-        assert!(page.contains(&format!("<li>{family}, ")), "{family}");
+        assert!(page.contains(&format!("<td>{family}, ")), "{family}");
     }
     assert!(page.contains("<summary>6 faults</summary>"), "a fault and its end are one");
     assert!(page.contains("n3 leads in term 17, 0.005 s to 0.010 s"), "it ends with its death");
     assert!(page.contains("n1 leads in term 18"));
     assert!(page.contains("n3: killed, 0.010 s") && page.contains("n3: started, 0.500 s"));
-    assert!(page.contains("Seed 4711, 3 nodes") && page.contains("cluster-tests replay 4711"));
+    assert!(
+        page.contains("3 nodes ran for 2 s, with the seed 4711")
+            && page.contains("cluster-tests replay 4711")
+    );
     assert!(page.contains("finding 1: a stale read") && page.contains("client 1 at n2"));
-    assert!(page.contains("class=\"bad\">broken<") && page.contains("register: 9 operations"));
+    assert!(page.contains(">Failed: ") && page.contains("once.</td><td class=\"n\">9</td>"));
+    assert!(page.contains("Left out:</strong> halves: "));
     assert!(page.contains("Memory that is resident") && page.contains(">Log<"));
     assert!(!page.contains("Folder on disk"), "there are no samples of it");
-    for count in ["<td class=\"n\">800</td>", "<td class=\"n\">100</td>"] {
-        assert!(page.contains(count), "{count}");
-    }
+    assert!(page.contains("800 succeeded, 100 failed, 100 had an unknown outcome"));
+}
+
+#[test]
+fn an_outage_is_a_time_without_acknowledged_writes() {
+    let done = |at, call| {
+        let outcome = Known::Ok(Answer::None);
+        Line::Operation(Operation { call, invoked: 0, returned: ms(at), outcome, ..operation(2) })
+    };
+    let run = ReportData::from_lines(&[
+        done(1000, Call::Write(1)),
+        done(1050, Call::Write(2)),
+        // Reads and messages go on without a majority, or for a while.
+        done(1500, Call::Read),
+        done(1600, Call::Publish { number: 1 }),
+        done(1800, Call::Write(3)),
+        done(1850, Call::Write(4)),
+        fault(1100, None, "kill", FaultOutcome::Installed),
+        fault(1100, Some(1700), "kill", FaultOutcome::Installed),
+        fault(1810, Some(1840), "pause", FaultOutcome::Installed),
+    ]);
+    assert!((run.longest_outage - 0.75).abs() < 1e-9, "{}", run.longest_outage);
+    let outages: Vec<_> = run.faults.iter().map(|fault| run.outage_during(fault)).collect();
+    assert_eq!(outages, [Some(run.longest_outage), None]);
 }
 
 #[test]
@@ -124,7 +151,7 @@ fn hostile_text_stays_text_and_nothing_is_fetched() {
 fn an_empty_run_has_a_page() {
     let page = html(&[], &RunSummary::default());
     assert_well_formed(page.trim_start_matches("<!doctype html>"));
-    assert!(page.contains("not judged"));
+    assert!(page.contains("Not judged"));
     assert!(!page.contains("NaN") && !page.contains("inf\""));
 }
 
@@ -163,11 +190,11 @@ fn a_history_in_a_file_is_shown() -> Outcome {
     };
     run(&line(false))?;
     let page = std::fs::read_to_string(&output)?;
-    assert!(page.contains("<h1>title</h1>") && page.contains("not judged"));
+    assert!(page.contains("<h1>title</h1>") && page.contains("Not judged"));
     run(&line(true))?;
     let page = std::fs::read_to_string(&output)?;
     // Reads return values that no client wrote.
-    assert!(page.contains("class=\"bad\">broken<") && page.contains("finding 1: "), "{page}");
+    assert!(page.contains(">Failed: ") && page.contains("finding 1: "), "{page}");
     std::fs::write(&path, "{\n")?;
     assert!(run(&line(false)).is_err());
     Ok(())

@@ -37,6 +37,12 @@ pub enum EnterResult {
     Unsupported(String),
 }
 
+/// Returns `true` in the process that [`enter`] has started inside the namespaces.
+#[must_use]
+pub fn is_inside() -> bool {
+    std::env::var_os(INSIDE_ENV).is_some()
+}
+
 /// Re-executes this program in private namespaces, unless it is already inside them.
 ///
 /// # Errors
@@ -45,7 +51,7 @@ pub fn enter() -> Outcome<EnterResult> {
     if !cfg!(target_os = "linux") {
         return Ok(EnterResult::Unsupported("network namespaces need Linux".to_owned()));
     }
-    if std::env::var_os(INSIDE_ENV).is_some() {
+    if is_inside() {
         return Network::new().map(EnterResult::Inside);
     }
     let check = script(["check"]).output()?;

@@ -174,6 +174,7 @@ pub fn command(key: &str, call: &Call) -> Option<Command> {
         }
         Call::Persist => vec!["PERSIST".into(), key.into()],
         Call::Cas { .. } | Call::Publish { .. } => return None,
+        Call::Join | Call::Leave | Call::Rooms => return None,
     };
     let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
     Command::parse(&words).ok()
