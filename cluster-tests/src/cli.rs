@@ -15,7 +15,9 @@ use crate::compat::Compat;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::network::{self, EnterResult};
-use crate::harness::process::{Cluster, Node, RedisServer, redis_server, until_signal};
+use crate::harness::process::{
+    FORM_DEADLINE, Group, Node, NodeOptions, RedisServer, redis_server, until_signal,
+};
 use crate::scenario::{Scenario, bound};
 #[cfg(target_os = "linux")]
 use crate::sim;
@@ -210,31 +212,33 @@ async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
     }
     let config = line.config.as_ref().map(std::path::absolute).transpose()?;
     let initial_nodes = if line.first_leads { 1 } else { line.nodes };
-    let mut cluster = Cluster::start_with(initial_nodes, |_, options, _| {
-        let config = config.iter().flat_map(|file| ["--config".into(), file.display().to_string()]);
-        options.extra_args.extend(config);
+    let extra_args: Vec<String> =
+        config.iter().flat_map(|file| ["--config".into(), file.display().to_string()]).collect();
+    let options = NodeOptions { extra_args, ..NodeOptions::default() };
+    let mut cluster = Group::start_with(initial_nodes, |_, first, _| {
+        first.clone_from(&options);
         Ok(())
     })
     .await?;
-    while cluster.nodes.len() < line.nodes {
-        cluster.join().await?;
+    for _ in initial_nodes..line.nodes {
+        cluster.join(options.clone()).await?;
     }
     if line.first_leads {
-        cluster.wait_for_voters().await?;
+        cluster.settle(line.nodes.min(3), FORM_DEADLINE).await?;
     }
     let list_of =
-        |field: fn(&Node) -> String| list(&cluster.nodes.iter().map(field).collect::<Vec<_>>());
+        |field: fn(&Node) -> String| list(&cluster.nodes().map(field).collect::<Vec<_>>());
     let environment = [
         ("FLAVOUR", "quorate".to_owned()),
         ("RESP", list_of(|node| node.resp.to_string())),
         ("HTTP", list_of(|node| node.http.to_string())),
         ("PIDS", list_of(|node| node.process.pid().to_string())),
-        ("LEADER", cluster.leader().await?.to_string()),
+        ("LEADER", (cluster.leader().await? - 1).to_string()),
         ("PROGRAM", cluster.program.display().to_string()),
     ];
     let code = run_command(line, &environment).await?;
     if code != ExitCode::SUCCESS {
-        for node in &cluster.nodes {
+        for node in cluster.nodes() {
             eprintln!("{}", node.process.log_tail());
         }
     }

@@ -3,7 +3,7 @@
 //! The run fails if a restart loses keys, or if a mass expiry causes an election.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::harness::client::{Arrival, Client, REPLY_DEADLINE, encode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::{Cluster, Node, Signal, wait_for};
+use crate::harness::process::{Group, Node, wait_for};
 use crate::harness::reply::Reply;
 use crate::harness::table::Table;
 
@@ -54,8 +54,8 @@ pub struct Line {
 /// # Errors
 /// When the harness fails or a guarantee is violated.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let mut cluster = Cluster::start_with(line.nodes, |index, options, folder| {
-        options.set_data_dir(&data_dir(folder, index));
+    let mut cluster = Group::start_with(line.nodes, |slot, options, folder| {
+        options.data_folder = Some(folder.join(format!("data{slot}")));
         options.configure(folder, CONFIG)
     })
     .await?;
@@ -83,20 +83,13 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     }
     measure_latency(&cluster, line, &mut table).await?;
     measure_expiry(&cluster, &mut table).await?;
-    for node in &mut cluster.nodes {
-        node.process.signal(Signal::Kill)?;
-    }
     restart(&mut cluster, line, &mut table).await?;
     table.print();
     Ok(ExitCode::SUCCESS)
 }
 
-fn data_dir(folder: &Path, index: usize) -> PathBuf {
-    folder.join(format!("data{}", index + 1))
-}
-
-fn resident(cluster: &Cluster) -> Outcome<Vec<u64>> {
-    cluster.nodes.iter().map(|node| node.process.resident()).collect()
+fn resident(cluster: &Group) -> Outcome<Vec<u64>> {
+    cluster.nodes().map(|node| node.process.resident()).collect()
 }
 
 /// Writes all keys, each with a distinct value.
@@ -156,13 +149,13 @@ async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<Duration>
 }
 
 /// Measures write latency, first alone and then under a load that triggers snapshots.
-async fn measure_latency(cluster: &Cluster, line: &Line, table: &mut Table) -> Outcome {
+async fn measure_latency(cluster: &Group, line: &Line, table: &mut Table) -> Outcome {
     let time = Duration::from_secs_f64(line.time);
     let leader = cluster.leader().await?;
-    let Some(node) = cluster.nodes.get(leader) else { return Err(Failure::new("no leader")) };
+    let node = cluster.node(leader)?;
     let baseline = write_for(node.resp, time).await?;
     let writer = tokio::spawn(write_for(node.resp, time));
-    let folder = data_dir(cluster.folder.path(), leader);
+    let folder = cluster.data_folder(leader);
     let watcher = tokio::spawn(async move { time_snapshots(&folder, time).await });
     let fill_result = fill_log(node, time).await;
     let under_load = writer.await.map_err(|error| Failure::new(error.to_string()))??;
@@ -179,8 +172,8 @@ async fn measure_latency(cluster: &Cluster, line: &Line, table: &mut Table) -> O
 }
 
 /// Expires [`EXPIRING_KEYS`] keys at once during writes, and fails if the term changes.
-async fn measure_expiry(cluster: &Cluster, table: &mut Table) -> Outcome {
-    let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
+async fn measure_expiry(cluster: &Group, table: &mut Table) -> Outcome {
+    let node = cluster.node(1)?;
     let mut client = node.client().await?;
     let now = client.ask("TIME").await?;
     let parts = if let Reply::Array(parts) = &now { parts.as_slice() } else { &[] };
@@ -225,9 +218,9 @@ async fn measure_expiry(cluster: &Cluster, table: &mut Table) -> Outcome {
     Ok(())
 }
 
-async fn term(cluster: &Cluster) -> Outcome<u64> {
+async fn term(cluster: &Group) -> Outcome<u64> {
     let leader = cluster.leader().await?;
-    let Some(node) = cluster.nodes.get(leader) else { return Err(Failure::new("no leader")) };
+    let node = cluster.node(leader)?;
     let status = node.status().await?;
     let term = status.pointer("/raft/term").and_then(serde_json::Value::as_u64);
     term.ok_or_else(|| Failure::new("no term in the status"))
@@ -267,11 +260,11 @@ async fn fill_log(node: &Node, time: Duration) -> Outcome {
 }
 
 /// Starts all nodes from disk and reads some keys back.
-async fn restart(cluster: &mut Cluster, line: &Line, table: &mut Table) -> Outcome {
+async fn restart(cluster: &mut Group, line: &Line, table: &mut Table) -> Outcome {
     let start = Instant::now();
     cluster.restart().await?;
     table.add("ms from the start until all serve", COLUMN, start.elapsed().as_secs_f64() * 1e3);
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         let mut client = node.client().await?;
         for number in [0, line.keys / 2, line.keys.saturating_sub(1)] {
             let (key, value) = key_value(number, line.value);

@@ -7,7 +7,7 @@ use super::script::{self, Flavour, Target};
 use super::{driver, presence};
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{exit_code, failed, figure, skipped};
-use crate::harness::process::Cluster;
+use crate::harness::process::{Group, NodeOptions};
 
 /// The scripts whose commands a node with `copy=never` refuses.
 const NEED_A_COPY: [&str; 2] = ["saving", "tracking"];
@@ -79,9 +79,10 @@ async fn run_driver() -> Outcome<Results> {
 }
 
 async fn run_scripts() -> Outcome<Results> {
-    let mut cluster = Cluster::start(3).await?;
-    cluster.join_light().await?;
-    cluster.join_light().await?;
+    let mut cluster = Group::start(3).await?;
+    for _ in 0..2 {
+        cluster.join(NodeOptions { copy: Some("never".into()), ..NodeOptions::default() }).await?;
+    }
     let nodes = cluster.resp().into_iter().rev().take(3).collect();
     let target = Target { flavour: Flavour::Quorate, nodes, first: 0 };
     let mut results = Results::new();
@@ -92,7 +93,7 @@ async fn run_scripts() -> Outcome<Results> {
         }
         results.push((script.name.clone(), script::run(&script, &target).await.map(drop)));
     }
-    for node in &cluster.nodes[3..] {
+    for node in cluster.nodes().skip(3) {
         let is_light = node.status().await?["node"]["copy"] == false;
         ensure(is_light, || format!("{} has a copy despite copy=never", node.id))?;
     }

@@ -124,7 +124,7 @@ mod tests {
 
     /// Checks calls that follow each other.
     fn check_calls(calls: Vec<(Call, Answer)>) -> VerdictTotals {
-        let line = |(at, (call, answer))| {
+        let line = |(at, (call, answer)): (u64, _)| {
             Line::Operation(operation(1, 1, "key", call, (at * 10, at * 10 + 5), Known::Ok(answer)))
         };
         VerdictTotals::of_key(&(0..).zip(calls).map(line).collect::<Vec<_>>())

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use cluster_tests::harness::failure::Outcome;
-use cluster_tests::harness::process::{Cluster, Node};
+use cluster_tests::harness::process::{Group, Node, NodeOptions};
 use cluster_tests::harness::reply::Reply;
 
 const KEYS: usize = 3_000;
@@ -15,8 +15,8 @@ fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.as_bytes().to_vec())
 }
 
-fn back_up(cluster: &Cluster, node: &Node) -> Outcome<Output> {
-    let file = cluster.folder.path().join("backup");
+fn back_up(cluster: &Group, node: &Node) -> Outcome<Output> {
+    let file = cluster.folder().join("backup");
     let endpoint = format!("http://{}", node.http);
     Ok(Command::new(&cluster.program)
         .arg("backup")
@@ -64,32 +64,30 @@ async fn check(node: &Node) -> Outcome {
 
 #[tokio::test]
 async fn backup_restores_into_a_new_cluster() -> Outcome {
-    let first = Cluster::start(2).await?;
-    fill(&first.nodes[0]).await?;
-    let output = back_up(&first, &first.nodes[1])?;
+    let first = Group::start(2).await?;
+    fill(first.node(1)?).await?;
+    let output = back_up(&first, first.node(2)?)?;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let file = first.folder.path().join("backup").display().to_string();
-    let mut second = Cluster::start_with(1, |_, options, _| {
+    let file = first.folder().join("backup").display().to_string();
+    let mut second = Group::start_with(1, |_, options, _| {
         options.extra_args.extend(["--restore".to_owned(), file.clone()]);
         Ok(())
     })
     .await?;
-    check(&second.nodes[0]).await?;
+    check(second.node(1)?).await?;
     // Further nodes join as usual, without the backup.
-    second.options[0].extra_args.clear();
-    second.join().await?;
-    second.nodes[1].wait_until_serving().await?;
-    check(&second.nodes[1]).await?;
-    assert_eq!(second.nodes[1].client().await?.ask("INCR n").await?, Reply::Integer(2));
+    second.join(NodeOptions::default()).await?;
+    check(second.node(2)?).await?;
+    assert_eq!(second.node(2)?.client().await?.ask("INCR n").await?, Reply::Integer(2));
     Ok(())
 }
 
 #[tokio::test]
 async fn damaged_backup_is_refused() -> Outcome {
-    let mut cluster = Cluster::start(1).await?;
-    fill(&cluster.nodes[0]).await?;
-    assert!(back_up(&cluster, &cluster.nodes[0])?.status.success());
-    let intact = std::fs::read(cluster.folder.path().join("backup"))?;
+    let mut cluster = Group::start(1).await?;
+    fill(cluster.node(1)?).await?;
+    assert!(back_up(&cluster, cluster.node(1)?)?.status.success());
+    let intact = std::fs::read(cluster.folder().join("backup"))?;
     let mut flipped = intact.clone();
     let middle = flipped.len() / 2;
     flipped[middle] ^= 1;
@@ -97,22 +95,22 @@ async fn damaged_backup_is_refused() -> Outcome {
     for (name, bytes) in
         [("cut", cut), ("flipped", flipped), ("empty", Vec::new()), ("text", b"no".to_vec())]
     {
-        let path = cluster.folder.path().join(name);
+        let path = cluster.folder().join(name);
         std::fs::write(&path, bytes)?;
         let (code, text) =
             run_to_exit(&cluster, &["--restore", &path.display().to_string()]).await?;
         assert_eq!(code, Some(2), "{name}: {text}");
         assert!(text.contains("cannot restore") && text.contains(name), "{text}");
     }
-    let path = cluster.folder.path().join("backup").display().to_string();
+    let path = cluster.folder().join("backup").display().to_string();
     let (code, text) =
         run_to_exit(&cluster, &["--restore", &path, "--seed", "127.0.0.1:1"]).await?;
     assert_eq!(code, Some(2), "{text}");
     assert!(text.contains("node.seeds"), "{text}");
     // A backup from an unreachable node leaves no file behind, not even a partial one.
-    let endpoint = cluster.nodes[0].http;
-    cluster.nodes.clear();
-    let path = cluster.folder.path().join("other");
+    let endpoint = cluster.node(1)?.http;
+    cluster.kill(1).await?;
+    let path = cluster.folder().join("other");
     let output = Command::new(&cluster.program)
         .arg("backup")
         .arg(&path)
@@ -124,11 +122,14 @@ async fn damaged_backup_is_refused() -> Outcome {
 }
 
 /// Starts a node with extra arguments, and returns its exit code and the end of its log.
-async fn run_to_exit(cluster: &Cluster, extra_args: &[&str]) -> Outcome<(Option<i32>, String)> {
-    let mut options = cluster.options[0].clone();
-    (options.name, options.listen) = ("refused".to_owned(), None);
-    options.extra_args = extra_args.iter().map(ToString::to_string).collect();
-    let mut process = Node::spawn(&cluster.program, &options, cluster.folder.path())?;
+async fn run_to_exit(cluster: &Group, extra_args: &[&str]) -> Outcome<(Option<i32>, String)> {
+    let options = NodeOptions {
+        name: "refused".to_owned(),
+        secret_file: Some(cluster.folder().join("secret")),
+        extra_args: extra_args.iter().map(ToString::to_string).collect(),
+        ..NodeOptions::default()
+    };
+    let mut process = Node::spawn(&cluster.program, &options, cluster.folder())?;
     let status = process.wait(Duration::from_secs(20)).await?;
     Ok((status.code(), process.log_tail()))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
-use cluster_tests::harness::process::{Cluster, wait_for};
+use cluster_tests::harness::process::{Group, wait_for};
 use cluster_tests::harness::reply::Reply;
 use cluster_tests::jepsen::nemesis::{faketime, faketime_vars, set_wall_clock};
 use quorate::time::Clock;
@@ -23,7 +23,7 @@ const TOLERANCE_MS: i64 = 5_000;
 
 /// A cluster whose wall clocks are controlled through files.
 struct SkewedCluster {
-    cluster: Cluster,
+    cluster: Group,
     clocks: Vec<PathBuf>,
 }
 
@@ -39,8 +39,8 @@ impl SkewedCluster {
             }
         };
         let mut clocks = Vec::new();
-        let cluster = Cluster::start_with(count, |index, options, folder| {
-            let clock = folder.join(format!("n{index}.clock"));
+        let cluster = Group::start_with(count, |slot, options, folder| {
+            let clock = folder.join(format!("n{slot}.clock"));
             set_wall_clock(&clock, ahead)?;
             options.environment = faketime_vars(&library, &clock);
             clocks.push(clock);
@@ -53,7 +53,7 @@ impl SkewedCluster {
     /// Sets all clocks and waits until TIME reflects the change on every node.
     async fn set(&self, ahead: i64) -> Outcome {
         self.clocks.iter().try_for_each(|clock| set_wall_clock(clock, ahead))?;
-        for node in &self.cluster.nodes {
+        for node in self.cluster.nodes() {
             await_offset(&mut node.client().await?, ahead).await?;
         }
         Ok(())
@@ -132,7 +132,7 @@ async fn check_ttls(client: &mut Client) -> Outcome {
 /// Tests a node whose clock starts `ahead`, is corrected, and is then skewed again.
 async fn check_skew(ahead: i64) -> Outcome {
     let Some(skewed) = SkewedCluster::start(1, ahead).await? else { return Ok(()) };
-    let mut client = skewed.cluster.nodes[0].client().await?;
+    let mut client = skewed.cluster.node(1)?.client().await?;
     await_offset(&mut client, ahead).await?;
     client.ask("SET after v PX 1200000").await?;
     client.ask(&format!("SET until v PXAT {}", now() + ahead + 20 * MINUTE)).await?;
@@ -182,19 +182,19 @@ async fn clock_behind_affects_only_absolute_deadlines() -> Outcome {
 async fn a_leader_whose_clock_is_set_hours_ahead_of_the_others_expires_nothing() -> Outcome {
     let Some(skewed) = SkewedCluster::start(3, 0).await? else { return Ok(()) };
     let leader = skewed.cluster.leader().await?;
-    let mut client = skewed.cluster.nodes[leader].client().await?;
+    let mut client = skewed.cluster.node(leader)?.client().await?;
     client.ask("SET after v PX 1200000").await?;
     client.ask(&format!("SET until v PXAT {}", now() + 20 * MINUTE)).await?;
     set_wall_clock(&skewed.clocks[leader], 8 * HOUR)?;
     wait_for("the clock to be set", TIMEOUT, || async {
-        let reply = skewed.cluster.nodes[leader].client().await?.ask("INFO server").await?;
+        let reply = skewed.cluster.node(leader)?.client().await?.ask("INFO server").await?;
         let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
         let micros = text.lines().find_map(|line| line.strip_prefix("server_time_usec:"));
         let millis = micros.and_then(|micros| micros.parse::<i64>().ok()).unwrap_or(0) / 1_000;
         if millis > now() + HOUR { Ok(()) } else { Err(Failure::new("not yet")) }
     })
     .await?;
-    for node in &skewed.cluster.nodes {
+    for node in skewed.cluster.nodes() {
         let mut client = node.client().await?;
         assert_near("TIME", time(&mut client).await?, now());
         check_ttls(&mut client).await?;

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
-use cluster_tests::harness::process::Cluster;
+use cluster_tests::harness::process::Group;
 
 /// The absolute deadline of the stored keys: the year 2100, in Unix seconds.
 const EXPIRES_AT: i64 = 4_102_444_800;
@@ -18,8 +18,8 @@ fn fixture_path(name: &str) -> PathBuf {
 }
 
 /// Starts a node on a copy of a data folder.
-async fn open(name: &str) -> Outcome<Cluster> {
-    Cluster::start_with(1, |_, options, folder| {
+async fn open(name: &str) -> Outcome<Group> {
+    Group::start_with(1, |_, options, folder| {
         let unpacked =
             Command::new("tar").arg("xzf").arg(fixture_path(name)).current_dir(folder).status()?;
         if !unpacked.success() {
@@ -43,8 +43,8 @@ async fn expect(client: &mut Client, exchanges: &[(&str, &str)]) -> Outcome {
 }
 
 /// Checks the data shared by the log-only folder and the backup.
-async fn check_contents(cluster: &Cluster) -> Outcome {
-    let mut client = cluster.nodes[0].client().await?;
+async fn check_contents(cluster: &Group) -> Outcome {
+    let mut client = cluster.node(1)?.client().await?;
     expect(
         &mut client,
         &[
@@ -74,7 +74,7 @@ async fn reads_format_1_log() -> Outcome {
     let mut cluster = open("log.tar.gz").await?;
     check_contents(&cluster).await?;
     // Entries appended by this version must survive a restart too.
-    cluster.nodes[0].client().await?.ask("SET count 42").await?;
+    cluster.node(1)?.client().await?.ask("SET count 42").await?;
     cluster.restart().await?;
     check_contents(&cluster).await
 }
@@ -82,7 +82,7 @@ async fn reads_format_1_log() -> Outcome {
 #[tokio::test]
 async fn reads_format_1_snapshot_and_log() -> Outcome {
     let cluster = open("snapshot-and-log.tar.gz").await?;
-    let mut client = cluster.nodes[0].client().await?;
+    let mut client = cluster.node(1)?.client().await?;
     expect(&mut client, &[("DBSIZE", "11"), ("GET behind", r#""snapshot""#)]).await?;
     for database in [0, 3] {
         client.ask(&format!("SELECT {database}")).await?;
@@ -111,7 +111,7 @@ async fn reads_format_1_snapshot_and_log() -> Outcome {
 
 #[tokio::test]
 async fn restores_format_1_backup() -> Outcome {
-    let cluster = Cluster::start_with(1, |_, options, _| {
+    let cluster = Group::start_with(1, |_, options, _| {
         let file = fixture_path("backup.quorate").display().to_string();
         options.extra_args.extend(["--restore".to_owned(), file]);
         Ok(())

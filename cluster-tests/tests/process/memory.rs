@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
-use cluster_tests::harness::process::{Cluster, FORM_DEADLINE, Node, Signal, http_get, wait_for};
+use cluster_tests::harness::process::{
+    FORM_DEADLINE, Group, Node, NodeOptions, Settings, http_get, wait_for,
+};
 use cluster_tests::harness::reply::Reply;
 
 use crate::CPU_LOCK;
@@ -59,17 +61,14 @@ async fn usage(node: &Node) -> Outcome<[u64; 2]> {
     both.map(Into::into).ok_or_else(|| Failure::new(info.clone()))
 }
 
-async fn start_limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
-    let cluster = Cluster::start_with(count, |index, options, _| {
-        options.data_max = Some(DATA_MAX);
-        if is_durable {
-            options.extra_args = vec!["--data-dir".into(), format!("data-{index}")];
-        }
-        Ok(())
-    })
-    .await?;
+async fn start_limited(count: usize, is_durable: bool) -> Outcome<Group> {
+    let settings = Settings { durable: is_durable, ..Settings::default() };
+    let mut cluster = Group::new(settings)?;
+    let slots = cluster.new_slots(count);
+    slots.iter().for_each(|slot| cluster.options_mut(*slot).data_max = Some(DATA_MAX));
+    cluster.start_nodes(&slots).await?;
     wait_for("a limit", FORM_DEADLINE, || async {
-        let [_, limit] = usage(&cluster.nodes[0]).await?;
+        let [_, limit] = usage(cluster.node(1)?).await?;
         (1..DATA_MAX / 4).contains(&limit).then_some(()).ok_or_else(|| Failure::new("none"))
     })
     .await?;
@@ -80,8 +79,8 @@ async fn start_limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
 async fn fill_and_restart(is_durable: bool) -> Outcome {
     let _guard = CPU_LOCK.lock().await;
     let mut cluster = start_limited(3, is_durable).await?;
-    cluster.wait_for_voters().await?;
-    let mut client = cluster.nodes[0].client().await?;
+    cluster.settle(3, FORM_DEADLINE).await?;
+    let mut client = cluster.node(1)?.client().await?;
     // Only the full tier fills the default limit, which takes a minute in a debug build.
     if std::env::var_os("QUICK_TESTS").is_some_and(|value| value == "1") {
         assert_eq!(client.ask("CONFIG SET maxmemory 16mb").await?.error_text(), None);
@@ -89,28 +88,19 @@ async fn fill_and_restart(is_durable: bool) -> Outcome {
     fill(&mut client, &WRITES, 40_000).await?;
     // Make room for the small write that the readiness check performs.
     assert_eq!(client.ask("DEL string:0 string:7").await?, Reply::Integer(2));
-    let [used, limit] = usage(&cluster.nodes[0]).await?;
+    let [used, limit] = usage(cluster.node(1)?).await?;
     assert!(used > limit / 100 * 99, "{used} of {limit}");
 
-    let killed = if is_durable { 0..3 } else { 2..3 };
-    for node in &mut cluster.nodes[killed] {
-        node.process.signal(Signal::Kill)?;
-        node.process.wait(Duration::from_secs(20)).await?;
-    }
-    if is_durable {
-        cluster.restart().await?;
-        cluster.options[0].extra_args = vec!["--data-dir".into(), "data-new".into()];
-    } else {
-        let (options, folder) = (&cluster.options[2], cluster.folder.path());
-        cluster.nodes[2] = Node::start(&cluster.program, options, folder).await?;
-    }
-    cluster.join().await?;
-    for node in &cluster.nodes {
+    let killed: &[usize] = if is_durable { &[1, 2, 3] } else { &[3] };
+    cluster.kill_all(killed).await?;
+    cluster.start_nodes(killed).await?;
+    cluster.join(NodeOptions { data_max: Some(DATA_MAX), ..NodeOptions::default() }).await?;
+    for node in cluster.nodes() {
         node.wait_until_serving().await?;
         assert_eq!(usage(node).await?[0], used);
     }
 
-    let mut client = cluster.nodes[3].client().await?;
+    let mut client = cluster.node(4)?.client().await?;
     assert!(is_refused(&client.ask("SETRANGE more 200000 x").await?));
     assert_eq!(client.ask("HSET roomcaches room {}").await?, Reply::Integer(1));
     assert_eq!(client.ask("DEL list").await?, Reply::Integer(1));
@@ -133,7 +123,7 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
     const LIMIT: u64 = 1 << 20;
     let _guard = CPU_LOCK.lock().await;
     let cluster = start_limited(1, false).await?;
-    let node = &cluster.nodes[0];
+    let node = cluster.node(1)?;
     let mut client = node.client().await?;
     assert_eq!(client.ask("CONFIG SET maxmemory 1mb").await?.error_text(), None);
     assert_eq!(
@@ -177,8 +167,8 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
 async fn idle_connections_free_their_buffers() -> Outcome {
     const CONNECTIONS: u64 = 100;
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start(1).await?;
-    let node = &cluster.nodes[0];
+    let cluster = Group::start(1).await?;
+    let node = cluster.node(1)?;
     let (before, value) = (node.process.resident()?, vec![b'x'; 2 << 20]);
     let mut pool = Vec::new();
     for _ in 0..CONNECTIONS {

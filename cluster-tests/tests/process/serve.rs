@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_tests::harness::client::{Arrival, Client, REPLY_DEADLINE};
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{
-    Cluster, FORM_DEADLINE, Node, NodeOptions, Signal, binary, free_addresses, http_get, keygen,
+    FORM_DEADLINE, Group, Node, NodeOptions, Signal, binary, free_addresses, http_get, keygen,
     wait_for,
 };
 use cluster_tests::harness::reply::Reply;
@@ -54,8 +54,8 @@ fn ok() -> Reply {
 #[tokio::test]
 async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let mut cluster = Cluster::start(1).await?;
-    let node = &mut cluster.nodes[0];
+    let mut cluster = Group::start(1).await?;
+    let node = cluster.node_mut(1)?;
     assert_eq!(node.client().await?.ask("SET k v").await?, ok());
     assert_eq!(http_get(node.http, "/healthz").await?.0, 200);
     assert_eq!(http_get(node.http, "/readyz").await?.0, 200);
@@ -74,8 +74,8 @@ async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
 #[tokio::test]
 async fn three_nodes_know_each_other_and_share_one_state() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start(3).await?;
-    let [one, two, three] = &cluster.nodes[..] else { panic!("three nodes") };
+    let cluster = Group::start(3).await?;
+    let [one, two, three] = [cluster.node(1)?, cluster.node(2)?, cluster.node(3)?];
     assert_eq!(one.client().await?.ask("SET k v").await?, ok());
     assert_eq!(two.client().await?.ask("GET k").await?, Reply::Bulk(b"v".to_vec()));
     let mut subscriber = three.client().await?;
@@ -86,7 +86,7 @@ async fn three_nodes_know_each_other_and_share_one_state() -> Outcome {
     };
     assert_eq!(message.to_string(), r#"["message", "news", "hello"]"#);
     let mut leaders = Vec::new();
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         let status = wait_for("a full view", FORM_DEADLINE, || full_view(node)).await?;
         leaders.push(status["raft"]["leader"].clone());
         assert_eq!(status["voters"].as_array().map(Vec::len), Some(3), "{status}");
@@ -185,12 +185,12 @@ async fn clients_beyond_the_open_file_limit_get_an_error() -> Outcome {
         return Ok(());
     }
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start_with(1, |_, options, _| {
+    let cluster = Group::start_with(1, |_, options, _| {
         options.files_max = Some(200);
         Ok(())
     })
     .await?;
-    let node = &cluster.nodes[0];
+    let node = cluster.node(1)?;
     let log = node.process.log();
     assert!(log.contains("10000 does not fit the limit of 200 open files: 100 clients"), "{log}");
     let (mut accepted, mut refused) = (Vec::new(), 0);
@@ -212,18 +212,18 @@ async fn clients_beyond_the_open_file_limit_get_an_error() -> Outcome {
 #[tokio::test]
 async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start(3).await?;
+    let cluster = Group::start(3).await?;
     let folder = TempDir::new()?;
     let secret_file = folder.path().join("other");
     write_secret(&secret_file, &keygen(&cluster.program)?)?;
     let options = NodeOptions {
         name: "stranger".into(),
-        seeds: cluster.nodes.iter().map(|node| node.cluster).collect(),
+        seeds: cluster.nodes().map(|node| node.cluster).collect(),
         secret_file: Some(secret_file),
         ..NodeOptions::default()
     };
     // Wait for gossip to converge; the membership must not change afterwards.
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         wait_for("a full view", FORM_DEADLINE, || full_view(node)).await?;
     }
     let stranger = Node::spawn(&cluster.program, &options, folder.path())?;
@@ -232,7 +232,7 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
         let log = stranger.log();
         let by_stranger =
             log.contains("not ready, because its seeds refuse it") && names_reason(log);
-        let by_cluster = cluster.nodes.iter().any(|node| names_reason(node.process.log()));
+        let by_cluster = cluster.nodes().any(|node| names_reason(node.process.log()));
         if by_stranger && by_cluster {
             return Ok(());
         }
@@ -245,7 +245,7 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
     let log = stranger.log();
     assert!(!stranger.output().contains("ready "), "it must not call itself ready");
     assert!(!log.contains("in sync with the cluster"), "it must not join: {log}");
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         full_view(node).await?;
         assert_eq!(node.client().await?.ask("SET k v").await?, ok());
     }
@@ -284,8 +284,8 @@ async fn send_raw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> 
 #[tokio::test]
 async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start(1).await?;
-    let node = &cluster.nodes[0];
+    let cluster = Group::start(1).await?;
+    let node = cluster.node(1)?;
     let before = resident(node)?;
     let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
     let mut sent = 0;
@@ -308,8 +308,8 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
 #[tokio::test]
 async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start(1).await?;
-    let node = &cluster.nodes[0];
+    let cluster = Group::start(1).await?;
+    let node = cluster.node(1)?;
     let before = resident(node)?;
     // Announce large requests, never complete them, and keep the connections open.
     let mut held = Vec::new();
@@ -341,15 +341,15 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
 #[tokio::test]
 async fn oversized_bulk_error_states_the_limit() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start(1).await?;
-    let mut client = cluster.nodes[0].client().await?;
+    let cluster = Group::start(1).await?;
+    let mut client = cluster.node(1)?.client().await?;
     let header = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${}\r\n", BULK_MAX + 1);
     client.send(header.as_bytes()).await?;
     let Arrival::Reply(reply) = client.next(REPLY_DEADLINE).await? else { panic!("no answer") };
     let text = reply.error_text().unwrap_or_default();
     assert!(text.contains(&BULK_MAX.to_string()), "the limit of {BULK_MAX} is not in: {text}");
     // A value below the limit is accepted.
-    let mut client = cluster.nodes[0].client().await?;
+    let mut client = cluster.node(1)?.client().await?;
     let value = vec![b'x'; BULK_MAX - MIB];
     assert_eq!(client.call(&[b"SET", b"big", &value]).await?, ok());
     assert_eq!(
@@ -362,8 +362,8 @@ async fn oversized_bulk_error_states_the_limit() -> Outcome {
 #[tokio::test]
 async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Cluster::start(3).await?;
-    let victim = &cluster.nodes[cluster.leader().await?];
+    let cluster = Group::start(3).await?;
+    let victim = cluster.node(cluster.leader().await?)?;
     let before = resident(victim)?;
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await?;
     let mut noise = Noise(0x2545_f491_4f6c_dd1d);
@@ -386,7 +386,7 @@ async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
     }
     let grown = resident(victim)?.saturating_sub(before);
     assert!(grown < 96 * MIB as u64, "memory grew by {} MiB", grown / MIB as u64);
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         assert_eq!(node.client().await?.ask("SET k v").await?, ok());
         wait_for("a full view", FORM_DEADLINE, || full_view(node)).await?;
     }
@@ -399,16 +399,16 @@ async fn paused_follower_catches_up_after_resuming() -> Outcome {
         return Ok(());
     }
     let _guard = CPU_LOCK.lock().await;
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Group::start(3).await?;
     let leader = cluster.leader().await?;
-    let follower = (leader + 1) % 3;
-    cluster.nodes[follower].process.signal(Signal::Stop)?;
-    let mut client = cluster.nodes[leader].client().await?;
+    let follower = leader % 3 + 1;
+    cluster.signal(follower, Signal::Stop)?;
+    let mut client = cluster.node(leader)?.client().await?;
     for n in 0..200 {
         assert_eq!(client.ask(&format!("SET key:{n} {n}")).await?, ok());
     }
-    cluster.nodes[follower].process.signal(Signal::Cont)?;
-    let address = cluster.nodes[follower].resp;
+    cluster.signal(follower, Signal::Cont)?;
+    let address = cluster.node(follower)?.resp;
     wait_for("the follower to catch up", FORM_DEADLINE, || async {
         let reply = Client::connect(address).await?.ask("GET key:199").await?;
         if reply == Reply::Bulk(b"199".to_vec()) {

@@ -19,7 +19,7 @@ use self::work::Load;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures::{self, text};
 use crate::harness::process::{
-    Cluster, RedisServer, command, free_addresses, http_get, redis_server, resident, resident_peak,
+    Group, RedisServer, command, free_addresses, http_get, redis_server, resident, resident_peak,
 };
 use crate::harness::table::Table;
 
@@ -78,7 +78,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         setrlimit(Resource::Nofile, Rlimit { current: Some(FILES_NEEDED), maximum })
             .map_err(|error| Failure::new(format!("cannot open {FILES_NEEDED} files: {error}")))?;
     }
-    let cluster = Cluster::start_with(line.nodes, |_, options, _| {
+    let cluster = Group::start_with(line.nodes, |_, options, _| {
         options.files_max = Some(FILES_MAX);
         Ok(())
     })
@@ -130,13 +130,13 @@ fn report(table: &mut Table, name: &str, side: &str, result: &LoadResult) {
 }
 
 /// Runs the load on the leader, and checks for elections, lost sessions and excess memory.
-async fn measure_cluster(load: Load, line: &Line, cluster: &Cluster) -> Outcome<LoadResult> {
+async fn measure_cluster(load: Load, line: &Line, cluster: &Group) -> Outcome<LoadResult> {
     let leader = cluster.leader().await?;
     let mut addresses = cluster.resp();
-    addresses.swap(0, leader);
-    let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.process.pid()).collect();
+    addresses.swap(0, leader - 1);
+    let pids: Vec<u32> = cluster.nodes().map(|node| node.process.pid()).collect();
     let (before, ended) = (term(cluster).await?, ended_sessions(cluster));
-    let http = cluster.nodes.get(leader).map(|node| node.http);
+    let http = Some(cluster.node(leader)?.http);
     let mut result = measure(load, line.count, &addresses, http, &pids).await?;
     let (after, ended) = (term(cluster).await?, ended_sessions(cluster) - ended);
     if after != before {
@@ -200,9 +200,9 @@ async fn measure(
 }
 
 /// Returns the highest term of all nodes, and checks that each still answers `/healthz`.
-async fn term(cluster: &Cluster) -> Outcome<u64> {
+async fn term(cluster: &Group) -> Outcome<u64> {
     let mut highest = 0;
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         let (code, _) = http_get(node.http, "/healthz").await?;
         if code != 200 {
             return Err(Failure::new(format!("/healthz gave {code}")));
@@ -215,8 +215,8 @@ async fn term(cluster: &Cluster) -> Outcome<u64> {
 }
 
 /// Counts the lost sessions in the nodes' logs.
-fn ended_sessions(cluster: &Cluster) -> usize {
-    let logs = cluster.nodes.iter().map(|node| node.process.log());
+fn ended_sessions(cluster: &Group) -> usize {
+    let logs = cluster.nodes().map(|node| node.process.log());
     let ends = |line: &str| SESSION_LOSS_LOGS.iter().any(|words| line.contains(words));
     logs.map(|log| log.lines().filter(|line| ends(line)).count()).sum()
 }

@@ -103,7 +103,12 @@ impl Store {
                 Answer::Number(i64::try_from(self.list.len()).expect("short"))
             }
             Call::Range => Answer::Values(self.list.clone()),
-            Call::Bind { .. } | Call::BoundFields | Call::Publish { .. } => {
+            Call::Bind { .. }
+            | Call::BoundFields
+            | Call::Publish { .. }
+            | Call::Join
+            | Call::Leave
+            | Call::Rooms => {
                 unreachable!("made elsewhere")
             }
         }

@@ -2,7 +2,6 @@
 //!
 //! A process is killed and reaped on drop, even if a test panics.
 
-mod cluster;
 mod event_log;
 mod group;
 mod quorate;
@@ -16,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
-pub use cluster::Cluster;
 pub use event_log::ProcessLog;
 pub use group::{Discovery, FORM_DEADLINE, Group, Settings};
 pub use quorate::{Node, NodeOptions, binary, http_get, keygen, status};

@@ -148,11 +148,6 @@ impl NodeOptions {
         Ok(std::fs::write(file, text)?)
     }
 
-    /// Passes `folder` as `--data-dir`.
-    pub fn set_data_dir(&mut self, folder: &Path) {
-        self.data_folder = Some(folder.to_owned());
-    }
-
     /// Returns the command-line arguments.
     #[must_use]
     pub fn arguments(&self) -> Vec<String> {
