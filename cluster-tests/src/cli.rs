@@ -16,7 +16,7 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::network::{self, EnterResult};
 use crate::harness::process::{
-    FORM_DEADLINE, Group, Node, NodeOptions, RedisServer, redis_server, until_signal,
+    Cluster, FORM_DEADLINE, Node, NodeOptions, RedisServer, redis_server, until_signal,
 };
 use crate::scenario::{Scenario, bound};
 #[cfg(target_os = "linux")]
@@ -215,7 +215,7 @@ async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
     let extra_args: Vec<String> =
         config.iter().flat_map(|file| ["--config".into(), file.display().to_string()]).collect();
     let options = NodeOptions { extra_args, ..NodeOptions::default() };
-    let mut cluster = Group::start_with(initial_nodes, |_, first, _| {
+    let mut cluster = Cluster::start_with(initial_nodes, |_, first, _| {
         first.clone_from(&options);
         Ok(())
     })

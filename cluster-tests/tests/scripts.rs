@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use cluster_tests::compat::script::{self, Flavour, Script, Target};
 use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::Outcome;
-use cluster_tests::harness::process::{Group, RedisServer, redis_server};
+use cluster_tests::harness::process::{Cluster, RedisServer, redis_server};
 use cluster_tests::harness::reply::Reply;
 
 /// Lower bound on the total number of steps, to catch a script that went missing.
@@ -170,7 +170,7 @@ async fn through_node(
     if selected.is_empty() {
         return Vec::new();
     }
-    let cluster = match Group::start(3).await {
+    let cluster = match Cluster::start(3).await {
         Ok(cluster) => cluster,
         Err(failure) => return vec![("cluster".to_owned(), Err(failure))],
     };

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::harness::client::{Arrival, Client, REPLY_DEADLINE, encode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::{Group, Node, wait_for};
+use crate::harness::process::{Cluster, Node, wait_for};
 use crate::harness::reply::Reply;
 use crate::harness::table::Table;
 
@@ -54,7 +54,7 @@ pub struct Line {
 /// # Errors
 /// When the harness fails or a guarantee is violated.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let mut cluster = Group::start_with(line.nodes, |slot, options, folder| {
+    let mut cluster = Cluster::start_with(line.nodes, |slot, options, folder| {
         options.data_folder = Some(folder.join(format!("data{slot}")));
         options.configure(folder, CONFIG)
     })
@@ -88,7 +88,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn resident(cluster: &Group) -> Outcome<Vec<u64>> {
+fn resident(cluster: &Cluster) -> Outcome<Vec<u64>> {
     cluster.nodes().map(|node| node.process.resident()).collect()
 }
 
@@ -149,7 +149,7 @@ async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<Duration>
 }
 
 /// Measures write latency, first alone and then under a load that triggers snapshots.
-async fn measure_latency(cluster: &Group, line: &Line, table: &mut Table) -> Outcome {
+async fn measure_latency(cluster: &Cluster, line: &Line, table: &mut Table) -> Outcome {
     let time = Duration::from_secs_f64(line.time);
     let leader = cluster.leader().await?;
     let node = cluster.node(leader)?;
@@ -172,7 +172,7 @@ async fn measure_latency(cluster: &Group, line: &Line, table: &mut Table) -> Out
 }
 
 /// Expires [`EXPIRING_KEYS`] keys at once during writes, and fails if the term changes.
-async fn measure_expiry(cluster: &Group, table: &mut Table) -> Outcome {
+async fn measure_expiry(cluster: &Cluster, table: &mut Table) -> Outcome {
     let node = cluster.node(1)?;
     let mut client = node.client().await?;
     let now = client.ask("TIME").await?;
@@ -218,7 +218,7 @@ async fn measure_expiry(cluster: &Group, table: &mut Table) -> Outcome {
     Ok(())
 }
 
-async fn term(cluster: &Group) -> Outcome<u64> {
+async fn term(cluster: &Cluster) -> Outcome<u64> {
     let leader = cluster.leader().await?;
     let node = cluster.node(leader)?;
     let status = node.status().await?;
@@ -260,7 +260,7 @@ async fn fill_log(node: &Node, time: Duration) -> Outcome {
 }
 
 /// Starts all nodes from disk and reads some keys back.
-async fn restart(cluster: &mut Group, line: &Line, table: &mut Table) -> Outcome {
+async fn restart(cluster: &mut Cluster, line: &Line, table: &mut Table) -> Outcome {
     let start = Instant::now();
     cluster.restart().await?;
     table.add("ms from the start until all serve", COLUMN, start.elapsed().as_secs_f64() * 1e3);

@@ -7,7 +7,7 @@ use super::script::{self, Flavour, Target};
 use super::{driver, presence};
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{exit_code, failed, figure, skipped};
-use crate::harness::process::{Group, NodeOptions};
+use crate::harness::process::{Cluster, NodeOptions};
 
 /// The scripts whose commands a node with `copy=never` refuses.
 const NEED_A_COPY: [&str; 2] = ["saving", "tracking"];
@@ -79,7 +79,7 @@ async fn run_driver() -> Outcome<Results> {
 }
 
 async fn run_scripts() -> Outcome<Results> {
-    let mut cluster = Group::start(3).await?;
+    let mut cluster = Cluster::start(3).await?;
     for _ in 0..2 {
         cluster.join(NodeOptions { copy: Some("never".into()), ..NodeOptions::default() }).await?;
     }

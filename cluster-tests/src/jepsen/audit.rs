@@ -23,20 +23,20 @@ use crate::check::history::Call;
 use crate::harness::endpoint::read_number;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
-use crate::harness::process::Group;
+use crate::harness::process::Cluster;
 
 /// Counter values by key. A missing key counts as 0.
 type Counts = BTreeMap<String, i64>;
 
 /// Reads the counters on each node, kills the nodes, and checks that each log replays to those
 /// values.
-pub(super) async fn logs(group: &mut Group, keys: &BTreeSet<String>) -> Outcome {
-    if !group.is_durable() {
+pub(super) async fn logs(cluster: &mut Cluster, keys: &BTreeSet<String>) -> Outcome {
+    if !cluster.is_durable() {
         figures::skipped("the audit of the logs, because the nodes kept nothing on disk");
         return Ok(());
     }
     let mut read = Vec::new();
-    for endpoint in group.open() {
+    for endpoint in cluster.open() {
         let (mut client, mut counts) = (endpoint.open().await?, Counts::new());
         for key in keys.iter().filter(|key| is_counter(key)) {
             let words = read_command(key);
@@ -48,11 +48,11 @@ pub(super) async fn logs(group: &mut Group, keys: &BTreeSet<String>) -> Outcome 
     read.dedup();
     let [read] = &read[..] else { return Err(Failure::new(format!("the nodes read {read:?}"))) };
     ensure(!read.is_empty(), || "it needs the workload `counter`".to_owned())?;
-    let (slots, mut full_logs) = (group.slots(), 0);
-    group.kill_all(&slots).await?;
+    let (slots, mut full_logs) = (cluster.slots(), 0);
+    cluster.kill_all(&slots).await?;
     for slot in slots {
         let to_failure = |error: quorate::storage::Error| Failure::new(format!("n{slot}: {error}"));
-        let disk = RealDisk::open(&group.data_folder(slot)).map_err(to_failure)?;
+        let disk = RealDisk::open(&cluster.data_folder(slot)).map_err(to_failure)?;
         let store = Store::open(Arc::new(disk), NodeId::from_random(1)).map_err(to_failure)?;
         let (first, mut keyspace) = store.snapshot(Limits::default()).map_err(to_failure)?;
         let serials = replay(&mut keyspace, &store.entries(first));

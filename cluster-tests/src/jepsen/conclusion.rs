@@ -75,7 +75,7 @@ impl Conclusion {
     pub(super) fn reach(mut self, checker: &KeyChecker, env: &mut FaultEnv) -> Outcome<Report> {
         let journal = &checker.journal;
         self.reasons.extend(journal.errors());
-        self.reasons.extend(panics(env.group.folder())?);
+        self.reasons.extend(panics(env.cluster.folder())?);
         self.reasons.extend(journal.recorder.flush().err().map(|failure| failure.to_string()));
         let totals = checker.take_totals();
         let end = match () {
@@ -102,14 +102,14 @@ impl Conclusion {
                 faults: installed_faults(env),
                 checked_writes: totals.checked_writes,
                 lost_writes: totals.lost_writes,
-                longest_outage: self.write_report(&totals, end, &env.group.program)?,
+                longest_outage: self.write_report(&totals, end, &env.cluster.program)?,
                 left_out: self.left_out,
             };
             figures.save(&self.folder)?;
             lines.push(format!("history.jsonl and report.html are in {}", self.folder.display()));
         }
         if end != RunStatus::Valid {
-            lines.push(format!("logs and data are kept in {}", env.group.keep().display()));
+            lines.push(format!("logs and data are kept in {}", env.cluster.keep().display()));
         }
         Ok(Report { end, lines })
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::journal::Journal;
 use crate::check::history::Line;
 use crate::harness::endpoint::Endpoint;
-use crate::harness::process::{Group, ProcessLog, fetch_view};
+use crate::harness::process::{Cluster, ProcessLog, fetch_view};
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(400);
 const PRINT_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ impl FaultStatus {
 /// Spawns the monitor task, which runs until `stop` is set. It prints progress if it has a `fault`.
 pub(super) fn watch(
     journal: &Arc<Journal>,
-    cluster: &Group,
+    cluster: &Cluster,
     fault: Option<FaultStatus>,
     stop: &Arc<AtomicBool>,
 ) -> JoinHandle<()> {

@@ -14,7 +14,7 @@ use super::verdict::RunStatus;
 use super::workload::Workload;
 use crate::check::history::{FaultOutcome, Line, Nanos};
 use crate::harness::failure::{Failure, Outcome, ensure};
-use crate::harness::process::{Group, Settings, wait_for};
+use crate::harness::process::{Cluster, Settings, wait_for};
 use crate::harness::rng::Rng;
 
 /// Operations a second of each client. Twelve clients resolve an outage to about 2 ms.
@@ -23,7 +23,7 @@ const CLIENT_RATE: u32 = 200;
 /// The cluster and the clients of a scenario.
 pub(crate) struct Plan {
     /// The cluster, whose nodes have not started yet.
-    pub(crate) cluster: Group,
+    pub(crate) cluster: Cluster,
     pub(crate) setup: Setup,
     nodes: usize,
 }
@@ -39,7 +39,7 @@ impl Plan {
             out: None,
             shows_progress: false,
         };
-        Ok(Self { cluster: Group::new(settings)?, setup, nodes })
+        Ok(Self { cluster: Cluster::new(settings)?, setup, nodes })
     }
 
     /// Adds `count` clients, which are spread over the nodes. They use registers, counters and
@@ -82,7 +82,7 @@ impl Run {
     /// clients work for `time`.
     pub(crate) async fn work_for(&self, time: Duration) -> Outcome {
         let since = self.journal().now();
-        for slot in self.env.group.slots() {
+        for slot in self.env.cluster.slots() {
             wait_for(&format!("a client's write at n{slot}"), SETTLE_DEADLINE, || async {
                 let has_written = self.journal().timings().has_written(slot, since..Nanos::MAX);
                 ensure(has_written, || "none was acknowledged".to_owned())
@@ -107,7 +107,7 @@ impl Run {
     pub(crate) async fn disturb<T>(
         &mut self,
         name: &str,
-        act: impl AsyncFnOnce(&mut Group) -> Outcome<T>,
+        act: impl AsyncFnOnce(&mut Cluster) -> Outcome<T>,
     ) -> Outcome<T> {
         let at = self.journal().now();
         let fault = |until| Line::Fault {
@@ -128,7 +128,7 @@ impl Run {
     /// before `since`. Nodes in `except` do not count.
     pub(crate) fn write_gap(&self, since: Nanos, except: &[usize]) -> Outcome<Duration> {
         let timings = self.journal().timings();
-        let slots = self.env.group.slots().into_iter().filter(|slot| !except.contains(slot));
+        let slots = self.env.cluster.slots().into_iter().filter(|slot| !except.contains(slot));
         let gaps: Option<Vec<_>> = slots.map(|slot| timings.write_gap(Some(slot), since)).collect();
         let longest = gaps.and_then(|gaps| gaps.into_iter().max());
         longest.ok_or_else(|| Failure::new("a node acknowledged no write around the fault"))

@@ -17,7 +17,7 @@ use super::journal::Journal;
 use super::workload::Workload;
 use crate::check::history::{self, Line};
 use crate::harness::failure::{Failure, Outcome, ensure};
-use crate::harness::process::Group;
+use crate::harness::process::Cluster;
 
 const FOLDER_VARIABLE: &str = "QUORATE_TEST_GAME";
 
@@ -33,7 +33,7 @@ impl Game {
     ///
     /// # Errors
     /// When the game is not installed.
-    pub(super) fn install(cluster: &mut Group, nodes: usize) -> Outcome<Self> {
+    pub(super) fn install(cluster: &mut Cluster, nodes: usize) -> Outcome<Self> {
         let folder = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from);
         let folder = folder.ok_or_else(|| {
             Failure::new("needs Node.js and npm, and a start by cluster-tests/run")
@@ -49,7 +49,7 @@ impl Game {
     /// Starts the players, once the servers run.
     pub(super) fn start_players(
         &self,
-        cluster: &Group,
+        cluster: &Cluster,
         journal: &Arc<Journal>,
     ) -> Outcome<Players> {
         let elapsed = Duration::from_nanos(journal.now());

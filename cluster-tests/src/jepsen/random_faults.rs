@@ -19,7 +19,7 @@ use crate::check::history::{FaultOutcome, Line};
 use crate::embedded::PLANT_VARIABLE;
 use crate::harness::failure::Outcome;
 use crate::harness::network::Network;
-use crate::harness::process::{Group, Settings};
+use crate::harness::process::{Cluster, Settings};
 use crate::harness::rng::Rng;
 
 /// Range of the pause between two faults.
@@ -100,7 +100,7 @@ pub(super) async fn run(
     let mut env = environment(options, network, rng.fork(), abilities)?;
     let mut load = options.load.clone();
     let game = load.workloads.contains(&Workload::Colyseus);
-    let game = game.then(|| Game::install(&mut env.group, options.nodes)).transpose();
+    let game = game.then(|| Game::install(&mut env.cluster, options.nodes)).transpose();
     let game = game.unwrap_or_else(|reason| {
         left_out.push(format!("colyseus: {reason}"));
         load.workloads.retain(|workload| *workload != Workload::Colyseus);
@@ -119,7 +119,7 @@ pub(super) async fn run(
     };
     let mut run = Run::start(setup, env).await?;
     run.conclusion.left_out = left_out;
-    let players = game.map(|it| it.start_players(&run.env.group, run.journal())).transpose()?;
+    let players = game.map(|it| it.start_players(&run.env.cluster, run.journal())).transpose()?;
     let gap = if players.is_some() { PLAYERS_GAP } else { FAULT_GAP };
     let injected = inject_faults(&mut run, &mut nemeses, gap, Instant::now() + options.time).await;
     run.require("the nemesis", injected);
@@ -157,13 +157,13 @@ fn environment(
     let config = CONFIG.replace("{nodes}", &options.nodes.to_string());
     let config = if options.audits_logs { config.replace("256 KiB", "2 GiB") } else { config };
     let settings = Settings { network, durable: options.is_durable, config, ..Settings::default() };
-    let mut env = FaultEnv::new(Group::new(settings)?, options.nodes, rng, abilities);
+    let mut env = FaultEnv::new(Cluster::new(settings)?, options.nodes, rng, abilities);
     for slot in [options.nodes, LIGHT_SLOT] {
-        env.group.options_mut(slot).is_embedded = options.has_embedded;
+        env.cluster.options_mut(slot).is_embedded = options.has_embedded;
     }
     if let Some(plant) = options.plant.and_then(|plant| plant.to_possible_value()) {
         for slot in 1..=options.nodes {
-            let environment = &mut env.group.options_mut(slot).environment;
+            let environment = &mut env.cluster.options_mut(slot).environment;
             environment.insert(PLANT_VARIABLE.to_owned(), plant.get_name().to_owned());
         }
     }

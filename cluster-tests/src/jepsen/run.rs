@@ -25,7 +25,7 @@ use super::samples::{self, Samples};
 use super::workload::Workload;
 use crate::check::history::{Head, Line};
 use crate::harness::failure::Outcome;
-use crate::harness::process::Group;
+use crate::harness::process::Cluster;
 
 /// How long the cluster may take to form, and to serve everywhere again once all faults are over.
 pub(crate) const SETTLE_DEADLINE: Duration = Duration::from_secs(90);
@@ -67,7 +67,7 @@ impl Run {
     /// When the cluster does not form.
     pub(crate) async fn start(setup: Setup, mut env: FaultEnv) -> Outcome<Self> {
         let ready_after = form(&mut env, setup.voters).await.map_err(|failure| {
-            let kept = env.group.keep().display();
+            let kept = env.cluster.keep().display();
             failure.during(format!("forming the cluster; logs are kept in {kept}"))
         })?;
         let conclusion = Conclusion::new(&setup, env.slots.len())?;
@@ -78,10 +78,11 @@ impl Run {
         let stop = Arc::default();
         let status = FaultStatus::default();
         let progress = setup.shows_progress.then(|| status.clone());
-        let monitor = monitor::watch(&journal, &env.group, progress, &stop);
-        let sampler = samples::start(&journal, &env.group, &env.slots, &stop);
+        let monitor = monitor::watch(&journal, &env.cluster, progress, &stop);
+        let sampler = samples::start(&journal, &env.cluster, &env.slots, &stop);
         let slots = env.serving_slots();
-        let load = Load::start(&setup.load, &slots, &checker, &env.group.endpoints(), &mut env.rng);
+        let load =
+            Load::start(&setup.load, &slots, &checker, &env.cluster.endpoints(), &mut env.rng);
         let started = Instant::now();
         Ok(Self {
             env,
@@ -97,8 +98,8 @@ impl Run {
         })
     }
 
-    pub(crate) const fn cluster(&mut self) -> &mut Group {
-        &mut self.env.group
+    pub(crate) const fn cluster(&mut self) -> &mut Cluster {
+        &mut self.env.cluster
     }
 
     pub(crate) fn journal(&self) -> &Arc<Journal> {
@@ -131,8 +132,8 @@ impl Run {
     }
 
     async fn last_phase(&mut self) -> Outcome {
-        await_writes(&mut self.env.group).await?;
-        let endpoints = self.env.group.open();
+        await_writes(&mut self.env.cluster).await?;
+        let endpoints = self.env.cluster.open();
         finals::read_all(self.journal(), &endpoints).await?;
         let pools: Vec<_> = self.load.pools(Workload::PubSub).cloned().collect();
         finals::publish_all(self.journal(), &endpoints, &pools).await
@@ -153,11 +154,11 @@ impl Run {
 /// Starts the nodes, and returns how long they took to become ready.
 async fn form(env: &mut FaultEnv, voters: usize) -> Outcome<Duration> {
     let start = Instant::now();
-    env.group.start_nodes(&env.slots.clone()).await?;
+    env.cluster.start_nodes(&env.slots.clone()).await?;
     let ready_after = start.elapsed();
-    env.group.settle(voters, SETTLE_DEADLINE).await?;
+    env.cluster.settle(voters, SETTLE_DEADLINE).await?;
     for slot in env.added.clone() {
-        env.group.start_nodes(&[slot]).await?;
+        env.cluster.start_nodes(&[slot]).await?;
     }
     Ok(ready_after)
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::journal::Journal;
 use crate::check::history::{Line, Nanos};
 use crate::harness::endpoint::Endpoint;
-use crate::harness::process::{Group, ProcessLog};
+use crate::harness::process::{Cluster, ProcessLog};
 use crate::harness::sampler::{SampleTarget, sample};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,16 +47,16 @@ pub(super) type Samples = BTreeMap<u8, Vec<Line>>;
 /// Takes samples until `stop`.
 pub(super) fn start(
     journal: &Arc<Journal>,
-    group: &Group,
+    cluster: &Cluster,
     slots: &[usize],
     stop: &Arc<AtomicBool>,
 ) -> JoinHandle<Samples> {
     let (journal, stop) = (Arc::clone(journal), Arc::clone(stop));
-    let (events, endpoints) = (group.process_log(), group.endpoints());
+    let (events, endpoints) = (cluster.process_log(), cluster.endpoints());
     let folders: BTreeMap<usize, PathBuf> = slots
         .iter()
-        .filter(|_| group.is_durable())
-        .map(|slot| (*slot, group.data_folder(*slot)))
+        .filter(|_| cluster.is_durable())
+        .map(|slot| (*slot, cluster.data_folder(*slot)))
         .collect();
     tokio::spawn(async move {
         let mut samples = Samples::new();

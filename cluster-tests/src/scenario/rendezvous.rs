@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures;
-use crate::harness::process::{Discovery, FORM_DEADLINE, Group, Settings, wait_for};
+use crate::harness::process::{Cluster, Discovery, FORM_DEADLINE, Settings, wait_for};
 use crate::harness::reply::Reply;
 use crate::jepsen::{Plan, Run};
 
@@ -78,14 +78,14 @@ fn plan(count: usize) -> Outcome<Plan> {
 }
 
 /// Sets `key` at the first process.
-async fn write(cluster: &Group, key: &str) -> Outcome {
+async fn write(cluster: &Cluster, key: &str) -> Outcome {
     let reply =
         cluster.node(cluster.slots()[0])?.client().await?.ask(&format!("SET {key} 1")).await?;
     ensure(reply.error_text().is_none(), || reply.to_string())
 }
 
 /// Checks that every process reads what [`write`] has set.
-async fn read_everywhere(cluster: &Group, key: &str) -> Outcome {
+async fn read_everywhere(cluster: &Cluster, key: &str) -> Outcome {
     for node in cluster.nodes() {
         let value = node.client().await?.ask(&format!("GET {key}")).await?;
         ensure(value == Reply::Bulk(b"1".to_vec()), || format!("{key} was set, and is {value}"))?;
@@ -94,7 +94,7 @@ async fn read_everywhere(cluster: &Group, key: &str) -> Outcome {
 }
 
 /// Checks that exactly the running processes form one cluster, and that all of them see a write.
-async fn check_converged(cluster: &Group) -> Outcome {
+async fn check_converged(cluster: &Cluster) -> Outcome {
     let slots = cluster.slots();
     wait_for("one cluster", FORM_DEADLINE, || async {
         let mut formations = Vec::new();

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
-use crate::harness::process::{FORM_DEADLINE, Group, NodeOptions, Settings, wait_for};
+use crate::harness::process::{Cluster, FORM_DEADLINE, NodeOptions, Settings, wait_for};
 use crate::jepsen::Plan;
 
 /// A silent link must have been declared dead by this time.
@@ -134,7 +134,7 @@ async fn wait_until_held(node: &Node, name: &str, count: usize) -> Outcome {
 }
 
 /// Kills the program in `slot` while it holds a request, and measures how soon the request fails.
-async fn kill(node: &Node, cluster: &mut Group, slot: usize) -> Outcome<KillResult> {
+async fn kill(node: &Node, cluster: &mut Cluster, slot: usize) -> Outcome<KillResult> {
     let name = &format!("victim{slot}");
     let program = cluster.node(slot)?;
     let reply = program.client().await?.ask(&format!("RESPOND {name}")).await?;

@@ -18,7 +18,7 @@ use crate::harness::figures;
 use crate::harness::metrics::Counters;
 use crate::harness::network::{Cut, Network};
 use crate::harness::pace::Pace;
-use crate::harness::process::{Group, Settings};
+use crate::harness::process::{Cluster, Settings};
 use crate::harness::pushes::{self, PubSubEvent, next_event, subscribe};
 use crate::harness::sequence::SequenceCheck;
 use crate::jepsen::Plan;
@@ -60,13 +60,13 @@ pub async fn run(args: &TrafficArgs, network: Option<Network>) -> Outcome {
     plan.play(async |run| run_phases(args, run.cluster()).await).await
 }
 
-async fn run_phases(args: &TrafficArgs, group: &Group) -> Outcome {
-    if let Some(network) = group.network() {
+async fn run_phases(args: &TrafficArgs, cluster: &Cluster) -> Outcome {
+    if let Some(network) = cluster.network() {
         network.count_traffic()?;
     }
-    let endpoint = |slot| group.endpoint(slot);
+    let endpoint = |slot| cluster.endpoint(slot);
     let (publisher, first, late) = (endpoint(SLOTS.0)?, endpoint(SLOTS.1)?, endpoint(SLOTS.2)?);
-    let meter = Meter { group, args };
+    let meter = Meter { cluster, args };
     sleep(PHASE_GAP).await;
     let idle = meter.measure().await?;
 
@@ -247,14 +247,14 @@ impl Rates {
 
 /// Reads all counters.
 struct Meter<'a> {
-    group: &'a Group,
+    cluster: &'a Cluster,
     args: &'a TrafficArgs,
 }
 
 impl Meter<'_> {
     async fn read(&self) -> Outcome<ByteCounts> {
-        let wire = self.group.network().map(Network::traffic).transpose()?;
-        let endpoints = self.group.open();
+        let wire = self.cluster.network().map(Network::traffic).transpose()?;
+        let endpoints = self.cluster.open();
         let publisher: Vec<Endpoint> =
             endpoints.iter().filter(|endpoint| endpoint.slot == SLOTS.0).cloned().collect();
         let counters = Counters::read(&publisher).await?;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::figure;
-use crate::harness::process::{Discovery, Group, Settings, status, wait_for};
+use crate::harness::process::{Cluster, Discovery, Settings, status, wait_for};
 use crate::jepsen::{Plan, Run, Style};
 
 const CLIENTS: usize = 6;
@@ -109,8 +109,8 @@ enum Program {
 }
 
 impl Fleet<'_> {
-    fn cluster(&self) -> &Group {
-        &self.run.env.group
+    fn cluster(&self) -> &Cluster {
+        &self.run.env.cluster
     }
 
     async fn await_progress(&self) -> Outcome {

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use cluster_tests::harness::failure::Outcome;
-use cluster_tests::harness::process::{Group, Node, NodeOptions};
+use cluster_tests::harness::process::{Cluster, Node, NodeOptions};
 use cluster_tests::harness::reply::Reply;
 
 const KEYS: usize = 3_000;
@@ -15,7 +15,7 @@ fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.as_bytes().to_vec())
 }
 
-fn back_up(cluster: &Group, node: &Node) -> Outcome<Output> {
+fn back_up(cluster: &Cluster, node: &Node) -> Outcome<Output> {
     let file = cluster.folder().join("backup");
     let endpoint = format!("http://{}", node.http);
     Ok(Command::new(&cluster.program)
@@ -64,12 +64,12 @@ async fn check(node: &Node) -> Outcome {
 
 #[tokio::test]
 async fn backup_restores_into_a_new_cluster() -> Outcome {
-    let first = Group::start(2).await?;
+    let first = Cluster::start(2).await?;
     fill(first.node(1)?).await?;
     let output = back_up(&first, first.node(2)?)?;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let file = first.folder().join("backup").display().to_string();
-    let mut second = Group::start_with(1, |_, options, _| {
+    let mut second = Cluster::start_with(1, |_, options, _| {
         options.extra_args.extend(["--restore".to_owned(), file.clone()]);
         Ok(())
     })
@@ -84,7 +84,7 @@ async fn backup_restores_into_a_new_cluster() -> Outcome {
 
 #[tokio::test]
 async fn damaged_backup_is_refused() -> Outcome {
-    let mut cluster = Group::start(1).await?;
+    let mut cluster = Cluster::start(1).await?;
     fill(cluster.node(1)?).await?;
     assert!(back_up(&cluster, cluster.node(1)?)?.status.success());
     let intact = std::fs::read(cluster.folder().join("backup"))?;
@@ -122,7 +122,7 @@ async fn damaged_backup_is_refused() -> Outcome {
 }
 
 /// Starts a node with extra arguments, and returns its exit code and the end of its log.
-async fn run_to_exit(cluster: &Group, extra_args: &[&str]) -> Outcome<(Option<i32>, String)> {
+async fn run_to_exit(cluster: &Cluster, extra_args: &[&str]) -> Outcome<(Option<i32>, String)> {
     let options = NodeOptions {
         name: "refused".to_owned(),
         secret_file: Some(cluster.folder().join("secret")),

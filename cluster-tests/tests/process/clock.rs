@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
-use cluster_tests::harness::process::{Group, wait_for};
+use cluster_tests::harness::process::{Cluster, wait_for};
 use cluster_tests::harness::reply::Reply;
 use cluster_tests::jepsen::nemesis::{faketime, faketime_vars, set_wall_clock};
 use quorate::time::Clock;
@@ -23,7 +23,7 @@ const TOLERANCE_MS: i64 = 5_000;
 
 /// A cluster whose wall clocks are controlled through files.
 struct SkewedCluster {
-    cluster: Group,
+    cluster: Cluster,
     clocks: Vec<PathBuf>,
 }
 
@@ -39,7 +39,7 @@ impl SkewedCluster {
             }
         };
         let mut clocks = Vec::new();
-        let cluster = Group::start_with(count, |slot, options, folder| {
+        let cluster = Cluster::start_with(count, |slot, options, folder| {
             let clock = folder.join(format!("n{slot}.clock"));
             set_wall_clock(&clock, ahead)?;
             options.environment = faketime_vars(&library, &clock);

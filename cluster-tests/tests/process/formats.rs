@@ -8,7 +8,7 @@ use std::process::Command;
 
 use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
-use cluster_tests::harness::process::Group;
+use cluster_tests::harness::process::Cluster;
 
 /// The absolute deadline of the stored keys: the year 2100, in Unix seconds.
 const EXPIRES_AT: i64 = 4_102_444_800;
@@ -18,8 +18,8 @@ fn fixture_path(name: &str) -> PathBuf {
 }
 
 /// Starts a node on a copy of a data folder.
-async fn open(name: &str) -> Outcome<Group> {
-    Group::start_with(1, |_, options, folder| {
+async fn open(name: &str) -> Outcome<Cluster> {
+    Cluster::start_with(1, |_, options, folder| {
         let unpacked =
             Command::new("tar").arg("xzf").arg(fixture_path(name)).current_dir(folder).status()?;
         if !unpacked.success() {
@@ -43,7 +43,7 @@ async fn expect(client: &mut Client, exchanges: &[(&str, &str)]) -> Outcome {
 }
 
 /// Checks the data shared by the log-only folder and the backup.
-async fn check_contents(cluster: &Group) -> Outcome {
+async fn check_contents(cluster: &Cluster) -> Outcome {
     let mut client = cluster.node(1)?.client().await?;
     expect(
         &mut client,
@@ -111,7 +111,7 @@ async fn reads_format_1_snapshot_and_log() -> Outcome {
 
 #[tokio::test]
 async fn restores_format_1_backup() -> Outcome {
-    let cluster = Group::start_with(1, |_, options, _| {
+    let cluster = Cluster::start_with(1, |_, options, _| {
         let file = fixture_path("backup.quorate").display().to_string();
         options.extra_args.extend(["--restore".to_owned(), file]);
         Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_tests::harness::endpoint::{Effect, Endpoint, attempt, pick_other, read_number};
 use cluster_tests::harness::failure::{Failure, Outcome};
-use cluster_tests::harness::process::{Group, Settings};
+use cluster_tests::harness::process::{Cluster, Settings};
 use cluster_tests::harness::rng::Rng;
 use tokio::time::{Instant, sleep};
 
@@ -85,17 +85,18 @@ async fn client(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_of_many_clients_take_effect_once_though_the_leader_is_killed() -> Outcome {
-    let mut group = Group::new(Settings::default())?;
-    group.start_nodes(&[1, 2, 3]).await?;
+    let mut cluster = Cluster::new(Settings::default())?;
+    cluster.start_nodes(&[1, 2, 3]).await?;
     let work = Arc::new(Progress::default());
-    let start = |number| tokio::spawn(client(number, group.open(), Arc::clone(&work)));
+    let start = |number| tokio::spawn(client(number, cluster.open(), Arc::clone(&work)));
     let clients: Vec<_> = (0..CLIENTS).map(start).collect();
     work.await_replies(500).await;
-    let leader = group.leader().await?;
-    group.kill(leader).await?;
+    let leader = cluster.leader().await?;
+    cluster.kill(leader).await?;
     work.await_replies(500).await;
     work.is_over.store(true, Ordering::Relaxed);
-    let endpoint = group.open().first().cloned().ok_or_else(|| Failure::new("no node is left"))?;
+    let endpoint =
+        cluster.open().first().cloned().ok_or_else(|| Failure::new("no node is left"))?;
     let (mut total, mut answered) = (0, 0);
     for (number, client) in clients.into_iter().enumerate() {
         let ScriptCounts { done, unknown } =
@@ -118,9 +119,9 @@ async fn scripts_of_many_clients_take_effect_once_though_the_leader_is_killed() 
 async fn endless_script_delays_writes_but_not_reads() -> Outcome {
     // On a busy machine, the default could take longer than a client waits.
     let config = "[scripts]\ntime_max = \"1s\"\n".to_owned();
-    let mut group = Group::new(Settings { config, ..Settings::default() })?;
-    group.start_nodes(&[1, 2, 3]).await?;
-    let endpoints = group.open();
+    let mut cluster = Cluster::new(Settings { config, ..Settings::default() })?;
+    cluster.start_nodes(&[1, 2, 3]).await?;
+    let endpoints = cluster.open();
     let mut clients = Vec::new();
     for endpoint in &endpoints {
         clients.push(endpoint.open().await?);

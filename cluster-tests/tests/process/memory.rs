@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{
-    FORM_DEADLINE, Group, Node, NodeOptions, Settings, http_get, wait_for,
+    Cluster, FORM_DEADLINE, Node, NodeOptions, Settings, http_get, wait_for,
 };
 use cluster_tests::harness::reply::Reply;
 
@@ -61,9 +61,9 @@ async fn usage(node: &Node) -> Outcome<[u64; 2]> {
     both.map(Into::into).ok_or_else(|| Failure::new(info.clone()))
 }
 
-async fn start_limited(count: usize, is_durable: bool) -> Outcome<Group> {
+async fn start_limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
     let settings = Settings { durable: is_durable, ..Settings::default() };
-    let mut cluster = Group::new(settings)?;
+    let mut cluster = Cluster::new(settings)?;
     let slots = cluster.new_slots(count);
     slots.iter().for_each(|slot| cluster.options_mut(*slot).data_max = Some(DATA_MAX));
     cluster.start_nodes(&slots).await?;
@@ -167,7 +167,7 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
 async fn idle_connections_free_their_buffers() -> Outcome {
     const CONNECTIONS: u64 = 100;
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(1).await?;
+    let cluster = Cluster::start(1).await?;
     let node = cluster.node(1)?;
     let (before, value) = (node.process.resident()?, vec![b'x'; 2 << 20]);
     let mut pool = Vec::new();

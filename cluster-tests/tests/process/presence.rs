@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster_tests::compat::presence::backend::{Backend, Nodes, check_shutdown};
 use cluster_tests::compat::presence::{all, clustered, redis};
 use cluster_tests::harness::failure::Outcome;
-use cluster_tests::harness::process::{Group, RedisServer, redis_server};
+use cluster_tests::harness::process::{Cluster, RedisServer, redis_server};
 use quorate::presence::{LocalPresence, Presence, RedisConfig};
 
 use crate::{CPU_LOCK, all_passed, left_out};
@@ -66,7 +66,7 @@ async fn the_presence_on_redis_and_on_a_redis_cluster_passes() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_presence_for_redis_passes_at_the_ports_of_three_nodes() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(3).await?;
+    let cluster = Cluster::start(3).await?;
     let mut presences = Vec::new();
     for address in cluster.resp() {
         presences.extend(redis::presences(&redis::config_for(address), 1)?);

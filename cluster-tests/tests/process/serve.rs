@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_tests::harness::client::{Arrival, Client, REPLY_DEADLINE};
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{
-    FORM_DEADLINE, Group, Node, NodeOptions, Signal, binary, free_addresses, http_get, keygen,
+    Cluster, FORM_DEADLINE, Node, NodeOptions, Signal, binary, free_addresses, http_get, keygen,
     wait_for,
 };
 use cluster_tests::harness::reply::Reply;
@@ -54,7 +54,7 @@ fn ok() -> Reply {
 #[tokio::test]
 async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let mut cluster = Group::start(1).await?;
+    let mut cluster = Cluster::start(1).await?;
     let node = cluster.node_mut(1)?;
     assert_eq!(node.client().await?.ask("SET k v").await?, ok());
     assert_eq!(http_get(node.http, "/healthz").await?.0, 200);
@@ -74,7 +74,7 @@ async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
 #[tokio::test]
 async fn three_nodes_know_each_other_and_share_one_state() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(3).await?;
+    let cluster = Cluster::start(3).await?;
     let [one, two, three] = [cluster.node(1)?, cluster.node(2)?, cluster.node(3)?];
     assert_eq!(one.client().await?.ask("SET k v").await?, ok());
     assert_eq!(two.client().await?.ask("GET k").await?, Reply::Bulk(b"v".to_vec()));
@@ -185,7 +185,7 @@ async fn clients_beyond_the_open_file_limit_get_an_error() -> Outcome {
         return Ok(());
     }
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start_with(1, |_, options, _| {
+    let cluster = Cluster::start_with(1, |_, options, _| {
         options.files_max = Some(200);
         Ok(())
     })
@@ -212,7 +212,7 @@ async fn clients_beyond_the_open_file_limit_get_an_error() -> Outcome {
 #[tokio::test]
 async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(3).await?;
+    let cluster = Cluster::start(3).await?;
     let folder = TempDir::new()?;
     let secret_file = folder.path().join("other");
     write_secret(&secret_file, &keygen(&cluster.program)?)?;
@@ -284,7 +284,7 @@ async fn send_raw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> 
 #[tokio::test]
 async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(1).await?;
+    let cluster = Cluster::start(1).await?;
     let node = cluster.node(1)?;
     let before = resident(node)?;
     let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
@@ -308,7 +308,7 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
 #[tokio::test]
 async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(1).await?;
+    let cluster = Cluster::start(1).await?;
     let node = cluster.node(1)?;
     let before = resident(node)?;
     // Announce large requests, never complete them, and keep the connections open.
@@ -341,7 +341,7 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
 #[tokio::test]
 async fn oversized_bulk_error_states_the_limit() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(1).await?;
+    let cluster = Cluster::start(1).await?;
     let mut client = cluster.node(1)?.client().await?;
     let header = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${}\r\n", BULK_MAX + 1);
     client.send(header.as_bytes()).await?;
@@ -362,7 +362,7 @@ async fn oversized_bulk_error_states_the_limit() -> Outcome {
 #[tokio::test]
 async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
-    let cluster = Group::start(3).await?;
+    let cluster = Cluster::start(3).await?;
     let victim = cluster.node(cluster.leader().await?)?;
     let before = resident(victim)?;
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await?;
@@ -399,7 +399,7 @@ async fn paused_follower_catches_up_after_resuming() -> Outcome {
         return Ok(());
     }
     let _guard = CPU_LOCK.lock().await;
-    let mut cluster = Group::start(3).await?;
+    let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     let follower = leader % 3 + 1;
     cluster.signal(follower, Signal::Stop)?;

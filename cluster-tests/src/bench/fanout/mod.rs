@@ -21,7 +21,7 @@ use self::drive::Plan;
 use self::nats::NatsCluster;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::{Group, Process, RedisServer, processor_time, redis_server};
+use crate::harness::process::{Cluster, Process, RedisServer, processor_time, redis_server};
 use crate::harness::table::Table;
 
 /// How many processes listeners are spread over.
@@ -144,7 +144,7 @@ pub struct Measurement {
 
 /// The running servers of one system.
 enum Deployment {
-    Nodes(System, Box<Group>),
+    Nodes(System, Box<Cluster>),
     Redis(RedisServer),
     Nats(NatsCluster),
 }
@@ -153,7 +153,7 @@ impl Deployment {
     async fn start(name: System) -> Outcome<Self> {
         Ok(match name {
             System::Quorate | System::Embedded => {
-                let cluster = Group::start_with(PROCESSES, |_, options, _| {
+                let cluster = Cluster::start_with(PROCESSES, |_, options, _| {
                     options.is_embedded = name == System::Embedded;
                     Ok(())
                 });

@@ -19,7 +19,7 @@ use self::work::Load;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures::{self, text};
 use crate::harness::process::{
-    Group, RedisServer, command, free_addresses, http_get, redis_server, resident, resident_peak,
+    Cluster, RedisServer, command, free_addresses, http_get, redis_server, resident, resident_peak,
 };
 use crate::harness::table::Table;
 
@@ -78,7 +78,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         setrlimit(Resource::Nofile, Rlimit { current: Some(FILES_NEEDED), maximum })
             .map_err(|error| Failure::new(format!("cannot open {FILES_NEEDED} files: {error}")))?;
     }
-    let cluster = Group::start_with(line.nodes, |_, options, _| {
+    let cluster = Cluster::start_with(line.nodes, |_, options, _| {
         options.files_max = Some(FILES_MAX);
         Ok(())
     })
@@ -130,7 +130,7 @@ fn report(table: &mut Table, name: &str, side: &str, result: &LoadResult) {
 }
 
 /// Runs the load on the leader, and checks for elections, lost sessions and excess memory.
-async fn measure_cluster(load: Load, line: &Line, cluster: &Group) -> Outcome<LoadResult> {
+async fn measure_cluster(load: Load, line: &Line, cluster: &Cluster) -> Outcome<LoadResult> {
     let leader = cluster.leader().await?;
     let mut addresses = cluster.resp();
     addresses.swap(0, leader - 1);
@@ -200,7 +200,7 @@ async fn measure(
 }
 
 /// Returns the highest term of all nodes, and checks that each still answers `/healthz`.
-async fn term(cluster: &Group) -> Outcome<u64> {
+async fn term(cluster: &Cluster) -> Outcome<u64> {
     let mut highest = 0;
     for node in cluster.nodes() {
         let (code, _) = http_get(node.http, "/healthz").await?;
@@ -215,7 +215,7 @@ async fn term(cluster: &Group) -> Outcome<u64> {
 }
 
 /// Counts the lost sessions in the nodes' logs.
-fn ended_sessions(cluster: &Group) -> usize {
+fn ended_sessions(cluster: &Cluster) -> usize {
     let logs = cluster.nodes().map(|node| node.process.log());
     let ends = |line: &str| SESSION_LOSS_LOGS.iter().any(|words| line.contains(words));
     logs.map(|log| log.lines().filter(|line| ends(line)).count()).sum()

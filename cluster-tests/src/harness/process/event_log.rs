@@ -1,4 +1,4 @@
-//! Records the process events and PIDs of a group's nodes.
+//! Records the process events and PIDs of a cluster's nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

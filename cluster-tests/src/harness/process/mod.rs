@@ -2,8 +2,8 @@
 //!
 //! A process is killed and reaped on drop, even if a test panics.
 
+mod cluster;
 mod event_log;
-mod group;
 mod quorate;
 mod redis;
 mod view;
@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
+pub use cluster::{Cluster, Discovery, FORM_DEADLINE, Settings};
 pub use event_log::ProcessLog;
-pub use group::{Discovery, FORM_DEADLINE, Group, Settings};
 pub use quorate::{Node, NodeOptions, binary, http_get, keygen, status};
 pub use redis::{RedisServer, redis_server};
 #[cfg(windows)]

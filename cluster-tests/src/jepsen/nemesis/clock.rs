@@ -68,7 +68,7 @@ pub(super) fn format_offset(millis: i64) -> String {
 }
 
 fn clock_file(env: &FaultEnv, slot: usize) -> PathBuf {
-    env.group.folder().join(format!("n{slot}.clock"))
+    env.cluster.folder().join(format!("n{slot}.clock"))
 }
 
 /// Sets the offset of a node's clock from the machine's.
@@ -114,7 +114,7 @@ fn now() -> i64 {
 
 /// Returns lower and upper bounds for the offset of a node's clock, in milliseconds.
 async fn offset(env: &FaultEnv, slot: usize) -> Outcome<(i64, i64)> {
-    let endpoints = env.group.open();
+    let endpoints = env.cluster.open();
     let endpoint = endpoints.iter().find(|endpoint| endpoint.slot == slot);
     let mut client =
         endpoint.ok_or_else(|| Failure::new(format!("n{slot} has no endpoint")))?.open().await?;
@@ -163,10 +163,10 @@ async fn restart_with(
     slot: usize,
     environment: BTreeMap<String, String>,
 ) -> Outcome {
-    if env.group.pid(slot).is_some() {
-        env.group.leave(&[slot]).await?;
+    if env.cluster.pid(slot).is_some() {
+        env.cluster.leave(&[slot]).await?;
     }
-    env.group.options_mut(slot).environment = environment;
+    env.cluster.options_mut(slot).environment = environment;
     start_staggered(env, &[slot]).await
 }
 
@@ -220,14 +220,14 @@ impl Clock {
             }
             Some(ClockFault::Bump(slots)) => {
                 slots.iter().try_for_each(|slot| shift(env, *slot, 0))?;
-                for slot in slots.iter().filter(|slot| env.group.pid(**slot).is_some()) {
+                for slot in slots.iter().filter(|slot| env.cluster.pid(**slot).is_some()) {
                     await_offset(env, *slot, 0).await?;
                 }
                 Ok(())
             }
             Some(ClockFault::Swing { slot, .. }) => {
                 shift(env, slot, 0)?;
-                if env.group.pid(slot).is_some() {
+                if env.cluster.pid(slot).is_some() {
                     await_offset(env, slot, 0).await
                 } else {
                     Ok(())
@@ -266,7 +266,7 @@ impl Injector for Clock {
     async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
         for slot in env.serving_slots() {
             shift(env, slot, 0)?;
-            env.group.options_mut(slot).environment = node_faketime_vars(env, slot)?;
+            env.cluster.options_mut(slot).environment = node_faketime_vars(env, slot)?;
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ impl Disk {
         if let Some(volume) = env.volumes.get(&slot) {
             volume.clear()?;
         }
-        if !self.stopped && env.group.pid(slot).is_some() {
+        if !self.stopped && env.cluster.pid(slot).is_some() {
             self.check_stopped(env, slot)?;
         }
         if std::mem::take(&mut self.stopped) { start_staggered(env, &[slot]).await } else { Ok(()) }
@@ -41,7 +41,7 @@ impl Disk {
 
     /// If the node has stopped, checks that it reported the full disk.
     fn check_stopped(&mut self, env: &mut FaultEnv, slot: usize) -> Outcome {
-        let reason = env.group.stopped(slot)?;
+        let reason = env.cluster.stopped(slot)?;
         reason.map_or(Ok(()), |reason| self.check_stop_reason(env, slot, &reason))
     }
 

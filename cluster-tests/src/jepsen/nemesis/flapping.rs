@@ -71,7 +71,7 @@ impl Injector for Flapping {
                 return Ok(());
             }
             is_cut = !is_cut;
-            let network = env.group.network().ok_or_else(|| Failure::new("no network"))?;
+            let network = env.cluster.network().ok_or_else(|| Failure::new("no network"))?;
             network.cut(if is_cut { &self.cuts } else { const { &BTreeSet::new() } })?;
         }
     }

@@ -44,7 +44,7 @@ impl Kill {
 /// # Errors
 /// Fails on an I/O error.
 pub(super) fn wipe(env: &FaultEnv, slot: usize) -> Outcome {
-    let folder = env.group.data_folder(slot);
+    let folder = env.cluster.data_folder(slot);
     if folder.exists() { Ok(std::fs::remove_dir_all(folder)?) } else { Ok(()) }
 }
 
@@ -68,18 +68,18 @@ impl Injector for Kill {
             Ok(slots) => slots,
             Err(failure) => return Fault::skipped(Family::Kill, mode, failure.to_string()),
         };
-        if slots.len() > env.minority() && !env.group.is_durable() {
+        if slots.len() > env.minority() && !env.cluster.is_durable() {
             return Fault::skipped(Family::Kill, mode, "the nodes keep nothing on disk");
         }
         slots.extend(env.pick_bystanders().await);
-        match env.group.kill_all(&slots).await {
+        match env.cluster.kill_all(&slots).await {
             Ok(()) => {
                 self.should_wipe = mode == KILL_AND_WIPE;
                 self.dead.clone_from(&slots);
                 Fault::installed(Family::Kill, mode, names(&slots))
             }
             Err(failure) => {
-                self.dead = slots.into_iter().filter(|it| env.group.pid(*it).is_none()).collect();
+                self.dead = slots.into_iter().filter(|it| env.cluster.pid(*it).is_none()).collect();
                 Fault::indeterminate(Family::Kill, mode, failure.to_string())
             }
         }

@@ -53,7 +53,7 @@ impl FaultEnv {
         self.added = vec![RIVAL, SPARE, LIGHT_SLOT];
         let replicas = (self.slots.len() + 1).to_string();
         for slot in all_slots(self).into_iter().chain(self.added.clone()) {
-            let options = self.group.options_mut(slot);
+            let options = self.cluster.options_mut(slot);
             options.is_in_memory = slot >= SPARE;
             options.copy = Some(match slot {
                 RIVAL => "always".to_owned(),
@@ -71,7 +71,7 @@ impl FaultEnv {
 
     /// Counts the changes of role since the last call, and returns the number of replicas.
     pub async fn observe_roles(&mut self) -> usize {
-        let (view, endpoints) = (self.group.view().await, self.group.open());
+        let (view, endpoints) = (self.cluster.view().await, self.cluster.open());
         for status in view.statuses.iter().filter(|status| status.state == "ready") {
             let Some(node) = endpoints.iter().find(|it| it.slot == status.slot) else { continue };
             match (self.roles.has_copy.insert(node.id.clone(), status.has_copy), status.has_copy) {
@@ -93,13 +93,13 @@ impl FaultEnv {
             return Ok(());
         }
         if self.pick_bystanders().await.contains(&RIVAL) {
-            self.group.kill(RIVAL).await?;
+            self.cluster.kill(RIVAL).await?;
         } else {
-            self.group.leave(&[RIVAL]).await?;
+            self.cluster.leave(&[RIVAL]).await?;
         }
-        let copy = &mut self.group.options_mut(RIVAL).copy;
+        let copy = &mut self.cluster.options_mut(RIVAL).copy;
         *copy = Some(if copy.as_deref() == Some("never") { "always" } else { "never" }.to_owned());
-        self.group.start_nodes(&[RIVAL]).await?;
+        self.cluster.start_nodes(&[RIVAL]).await?;
         await_voters(self).await
     }
 
@@ -108,7 +108,7 @@ impl FaultEnv {
         let mut slots = running(self, &self.added);
         slots.retain(|_| self.rng.below(3) == 0);
         if !slots.is_empty() {
-            let all = self.group.view().await.statuses;
+            let all = self.cluster.view().await.statuses;
             slots.retain(|slot| all.iter().any(|it| it.slot == *slot && it.role == "observer"));
         }
         slots

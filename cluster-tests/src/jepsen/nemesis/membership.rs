@@ -58,7 +58,7 @@ pub(super) fn all_slots(env: &FaultEnv) -> Vec<usize> {
 
 /// Starts `count` nodes with empty data folders.
 async fn join(env: &mut FaultEnv, count: usize) -> Outcome<Vec<usize>> {
-    let free = all_slots(env).into_iter().filter(|slot| env.group.pid(*slot).is_none());
+    let free = all_slots(env).into_iter().filter(|slot| env.cluster.pid(*slot).is_none());
     // Prefer the extra slots, so that the node that has left is a regular one.
     let mut free: Vec<usize> = free.collect();
     free.reverse();
@@ -66,7 +66,7 @@ async fn join(env: &mut FaultEnv, count: usize) -> Outcome<Vec<usize>> {
     for slot in &free {
         wipe(env, *slot)?;
     }
-    env.group.start_nodes(&free).await?;
+    env.cluster.start_nodes(&free).await?;
     await_voters(env).await?;
     Ok(free)
 }
@@ -74,15 +74,15 @@ async fn join(env: &mut FaultEnv, count: usize) -> Outcome<Vec<usize>> {
 /// Stops a node gracefully and checks that it is no longer a voter.
 async fn leave(env: &mut FaultEnv, slot: usize) -> Outcome {
     let id = env
-        .group
+        .cluster
         .open()
         .into_iter()
         .find(|endpoint| endpoint.slot == slot)
         .map(|endpoint| endpoint.id);
-    env.group.leave(&[slot]).await?;
+    env.cluster.leave(&[slot]).await?;
     wipe(env, slot)?;
     await_voters(env).await?;
-    let view = env.group.view().await;
+    let view = env.cluster.view().await;
     match (view.leader(), id) {
         (Some(leader), Some(id)) if leader.voters.contains(&id) => {
             Err(Failure::new(format!("n{slot} has left and still votes")))
@@ -93,7 +93,7 @@ async fn leave(env: &mut FaultEnv, slot: usize) -> Outcome {
 
 /// Kills a node permanently and starts a replacement.
 async fn replace(env: &mut FaultEnv, slot: usize) -> Outcome<Vec<usize>> {
-    env.group.kill(slot).await?;
+    env.cluster.kill(slot).await?;
     let joined = join(env, 1).await?;
     // The replacement may have reused the slot.
     if !joined.contains(&slot) {
@@ -149,13 +149,16 @@ impl Membership {
             return Ok(());
         }
         let live = running(env, &all_slots(env));
-        let missing: Vec<usize> =
-            env.serving_slots().into_iter().filter(|slot| env.group.pid(*slot).is_none()).collect();
+        let missing: Vec<usize> = env
+            .serving_slots()
+            .into_iter()
+            .filter(|slot| env.cluster.pid(*slot).is_none())
+            .collect();
         for slot in &missing {
             wipe(env, *slot)?;
         }
         if !missing.is_empty() {
-            env.group.start_nodes(&missing).await?;
+            env.cluster.start_nodes(&missing).await?;
             await_voters(env).await?;
         }
         for slot in live {

@@ -33,7 +33,7 @@ pub use modes::{Count, Fault, FaultStats, FaultStatus, Mode};
 pub(crate) use recovery::{await_writes, write_until_exit};
 
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::{Group, wait_for};
+use crate::harness::process::{Cluster, wait_for};
 use crate::harness::rng::Rng;
 
 /// How long to wait for a leader before skipping a fault that needs one.
@@ -43,7 +43,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct FaultEnv {
     /// The nodes and their network.
-    pub group: Group,
+    pub cluster: Cluster,
     /// Slots of the nodes that run when no fault is active.
     pub slots: Vec<usize>,
     /// Slots of the nodes that `--light` adds. They do not count towards a majority.
@@ -65,10 +65,10 @@ pub struct FaultEnv {
 impl FaultEnv {
     /// Creates an environment of `nodes` nodes, with no faults recorded.
     #[must_use]
-    pub fn new(group: Group, nodes: usize, rng: Rng, abilities: Abilities) -> Self {
+    pub fn new(cluster: Cluster, nodes: usize, rng: Rng, abilities: Abilities) -> Self {
         let slots = (1..=nodes).collect();
         let (added, roles, modes, unused_modes, volumes) = Default::default();
-        Self { group, slots, added, roles, rng, abilities, modes, unused_modes, volumes }
+        Self { cluster, slots, added, roles, rng, abilities, modes, unused_modes, volumes }
     }
 
     /// Picks one of `modes` at random, using each once before repeating any.
@@ -87,7 +87,7 @@ impl FaultEnv {
     /// Fails if no node reports being leader within ten seconds.
     pub async fn leader(&self) -> Outcome<usize> {
         wait_for("a leader", LEADER_TIMEOUT, || async {
-            let view = self.group.view().await;
+            let view = self.cluster.view().await;
             view.leader().map(|leader| leader.slot).ok_or_else(|| Failure::new("nobody leads"))
         })
         .await

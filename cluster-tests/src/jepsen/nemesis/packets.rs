@@ -154,7 +154,7 @@ impl Injector for Packets {
         let leader = leader.or_else(|| env.pick_slots(1, &[]).first().copied()).unwrap_or_default();
         let (pairs, scope) = pick_links(env, leader);
         let (link, text) = random_link(mode, env, self.nodes_join);
-        let Some(network) = env.group.network() else {
+        let Some(network) = env.cluster.network() else {
             return fault(FaultStatus::Skipped("the nodes have no network of their own".into()));
         };
         let links = pairs.into_iter().map(|pair| (pair, link)).collect();
@@ -166,7 +166,7 @@ impl Injector for Packets {
     }
 
     async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
-        if let Some(network) = env.group.network() {
+        if let Some(network) = env.cluster.network() {
             network.switch(&mut env.rng)?.set(BTreeMap::new());
             network.use_switch(false)?;
         }

@@ -54,7 +54,7 @@ impl Pause {
     async fn stop(&mut self, env: &mut FaultEnv, slots: &[usize]) -> Outcome<Vec<usize>> {
         for slot in slots {
             self.stopped.push(*slot);
-            env.group.signal(*slot, Signal::Stop)?;
+            env.cluster.signal(*slot, Signal::Stop)?;
         }
         let mut paused = Vec::new();
         for slot in slots {
@@ -74,10 +74,10 @@ impl Pause {
         let mut result = Ok(());
         for slot in std::mem::take(&mut self.stopped) {
             // Another fault may have terminated the node meanwhile.
-            if env.group.pid(slot).is_none() {
+            if env.cluster.pid(slot).is_none() {
                 continue;
             }
-            result = env.group.signal(slot, Signal::Cont).and(result);
+            result = env.cluster.signal(slot, Signal::Cont).and(result);
             let resumed = wait_for("the process to go on", SIGNAL_TIMEOUT, || {
                 let state = node_state(env, slot);
                 async move { if state == Some('T') { Err(Failure::new("stopped")) } else { Ok(()) } }

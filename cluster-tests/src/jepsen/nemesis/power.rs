@@ -40,7 +40,7 @@ impl Power {
             .await?;
         }
         let gone: Vec<usize> =
-            slots.into_iter().filter(|slot| env.group.pid(*slot).is_none()).collect();
+            slots.into_iter().filter(|slot| env.cluster.pid(*slot).is_none()).collect();
         start_staggered(env, &gone).await
     }
 }
@@ -77,7 +77,7 @@ impl Injector for Power {
             images.iter().find(|it| std::fs::write(it.folder().join("alive"), b"1").is_ok());
         let writable = writable.map(|image| image.folder().display().to_string());
         self.powered_off.clone_from(&slots);
-        let killed = env.group.kill_all(&slots).await;
+        let killed = env.cluster.kill_all(&slots).await;
         match (cut.and(killed), writable) {
             (Ok(()), None) => Fault::installed(Family::PowerCut, mode, names(&slots)),
             (Ok(()), Some(folder)) => {

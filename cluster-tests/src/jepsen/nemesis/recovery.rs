@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::FaultEnv;
 use crate::harness::endpoint::{Effect, attempt};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::{Group, wait_for};
+use crate::harness::process::{Cluster, wait_for};
 
 /// Timeout for recovery after a fault. Replacing a dead voter can take ten seconds alone.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,11 +22,11 @@ const PROBE_KEY: &[u8] = b"nemesis:poke";
 /// Fails on timeout, or if a process has exited on its own.
 pub(super) async fn await_recovery(env: &mut FaultEnv) -> Outcome {
     for slot in env.serving_slots() {
-        if env.group.pid(slot).is_none() {
+        if env.cluster.pid(slot).is_none() {
             return Err(Failure::new(format!("n{slot} was not started again")));
         }
     }
-    await_writes(&mut env.group).await?;
+    await_writes(&mut env.cluster).await?;
     await_voters(env).await
 }
 
@@ -34,7 +34,7 @@ pub(super) async fn await_recovery(env: &mut FaultEnv) -> Outcome {
 ///
 /// # Errors
 /// Fails on timeout, or if a process has exited on its own.
-pub(crate) async fn await_writes(cluster: &mut Group) -> Outcome {
+pub(crate) async fn await_writes(cluster: &mut Cluster) -> Outcome {
     let mut result = Ok(());
     for endpoint in cluster.open() {
         let label = format!("a write at n{}", endpoint.slot);
@@ -74,8 +74,8 @@ const fn may_keep_dead(voters: usize, live: usize, nodes: usize) -> bool {
 pub(super) async fn await_voters(env: &FaultEnv) -> Outcome {
     let min_voters = env.slots.len().min(3);
     wait_for("votes of live nodes only", RECOVERY_TIMEOUT, || async {
-        let endpoints = env.group.open();
-        let view = env.group.view().await;
+        let endpoints = env.cluster.open();
+        let view = env.cluster.view().await;
         let regular = endpoints.iter().filter(|it| !env.added.contains(&it.slot)).count();
         match view.voters(&endpoints) {
             Some((all, live))
@@ -95,7 +95,7 @@ pub(super) async fn await_voters(env: &FaultEnv) -> Outcome {
 pub(super) async fn grow_log(env: &FaultEnv, bytes: usize, max_wait: Duration) {
     let value = vec![b'p'; bytes];
     let write = async {
-        for endpoint in env.group.open() {
+        for endpoint in env.cluster.open() {
             if let Ok(mut client) = endpoint.open().await
                 && matches!(
                     attempt(&mut client, &[b"SET", PROBE_KEY, &value]).await,
@@ -122,10 +122,10 @@ pub(crate) async fn write_until_exit(
 ) -> Outcome<Option<String>> {
     let deadline = Instant::now() + max_wait;
     while Instant::now() < deadline {
-        if env.group.pid(slot).is_none() {
+        if env.cluster.pid(slot).is_none() {
             return Ok(None);
         }
-        if let Some(reason) = env.group.stopped(slot)? {
+        if let Some(reason) = env.cluster.stopped(slot)? {
             return Ok(Some(reason));
         }
         grow_log(env, bytes, Duration::from_millis(500)).await;
@@ -136,12 +136,12 @@ pub(crate) async fn write_until_exit(
 
 /// Returns the `slots` whose nodes are running.
 pub(super) fn running(env: &FaultEnv, slots: &[usize]) -> Vec<usize> {
-    slots.iter().copied().filter(|slot| env.group.pid(*slot).is_some()).collect()
+    slots.iter().copied().filter(|slot| env.cluster.pid(*slot).is_some()).collect()
 }
 
 /// Returns the `/proc` state letter of a node's process, such as `T` for stopped.
 pub(super) fn node_state(env: &FaultEnv, slot: usize) -> Option<char> {
-    process_state(env.group.pid(slot)?)
+    process_state(env.cluster.pid(slot)?)
 }
 
 /// Returns the `/proc` state letter of a process.
@@ -176,7 +176,7 @@ pub(super) async fn start_staggered(env: &mut FaultEnv, slots: &[usize]) -> Outc
     for _ in &order {
         pauses.push(env.rng.between(Duration::ZERO, Duration::from_millis(max_gap_ms)));
     }
-    env.group.start_staggered(&order, &pauses).await
+    env.cluster.start_staggered(&order, &pauses).await
 }
 
 #[cfg(test)]

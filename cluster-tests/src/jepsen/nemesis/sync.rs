@@ -91,15 +91,15 @@ impl SyncFaults {
         spec: &SyscallFault,
     ) -> Outcome<PathBuf> {
         let pid =
-            env.group.pid(slot).ok_or_else(|| Failure::new(format!("n{slot} does not run")))?;
+            env.cluster.pid(slot).ok_or_else(|| Failure::new(format!("n{slot} does not run")))?;
         self.attach_count += 1;
-        let trace_file = env.group.folder().join(format!("n{slot}.strace{}", self.attach_count));
+        let trace_file = env.cluster.folder().join(format!("n{slot}.strace{}", self.attach_count));
         let mut command = Command::new("strace");
         command.args(["-f", "-qq", "-p", &pid.to_string(), "-o"]).arg(&trace_file);
         command.args(["-e", &format!("trace={}", spec.calls)]);
         command.args(["-e", &format!("inject={}:{}", spec.calls, spec.fault)]);
         let process =
-            Process::start(&format!("strace{}", self.attach_count), command, env.group.folder())?;
+            Process::start(&format!("strace{}", self.attach_count), command, env.cluster.folder())?;
         let strace = self.strace.insert(process);
         let tracer = strace.pid();
         wait_for("strace to attach", STRACE_TIMEOUT, || {
@@ -174,7 +174,7 @@ impl Injector for SyncFaults {
         let Some(spec) = SYSCALL_FAULTS.into_iter().find(|spec| spec.mode == mode) else {
             return Fault::skipped(Family::SyncError, mode, "no such way");
         };
-        if !env.group.is_durable() {
+        if !env.cluster.is_durable() {
             return Fault::skipped(Family::SyncError, mode, "the nodes keep nothing on disk");
         }
         let slot = match spec.target.choose(env).await.map(|slots| slots.first().copied()) {

@@ -68,7 +68,7 @@ pub(super) async fn prepare(env: &mut FaultEnv) -> Outcome {
         } else {
             Volume::Tmpfs(Tmpfs::mount(&VOLUME_BYTES.to_string())?)
         };
-        env.group.options_mut(slot).data_folder = Some(volume.folder().join("data"));
+        env.cluster.options_mut(slot).data_folder = Some(volume.folder().join("data"));
         env.volumes.insert(slot, volume);
     }
     Ok(())

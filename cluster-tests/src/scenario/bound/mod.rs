@@ -20,7 +20,7 @@ use crate::harness::client::{Arrival, Client, REPLY_DEADLINE, encode};
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
 use crate::harness::process::{
-    FORM_DEADLINE, Group, NodeOptions, Process, Settings, Signal, wait_for,
+    Cluster, FORM_DEADLINE, NodeOptions, Process, Settings, Signal, wait_for,
 };
 use crate::jepsen::Plan;
 
@@ -156,7 +156,7 @@ async fn write(client: &mut Client, commands: &[Vec<Vec<u8>>]) -> Outcome {
 }
 
 /// Takes `steps` on three nodes that have the unbound state.
-async fn on_cluster(steps: impl AsyncFnOnce(&mut Group) -> Outcome<Round>) -> Outcome<Round> {
+async fn on_cluster(steps: impl AsyncFnOnce(&mut Cluster) -> Outcome<Round>) -> Outcome<Round> {
     let round = Plan::new("bound", 3, Settings::default())?.play(async |run| {
         write(&mut run.cluster().node(1)?.client().await?, &BoundData::unbound_writes()).await?;
         steps(run.cluster()).await
@@ -174,14 +174,14 @@ struct Holder {
 
 impl Holder {
     /// Binds `data` at the leader or at a follower, depending on `number`.
-    async fn choose(cluster: &Group, data: BoundData, number: usize) -> Outcome<Self> {
+    async fn choose(cluster: &Cluster, data: BoundData, number: usize) -> Outcome<Self> {
         let slot = (cluster.leader().await? - 1 + number) % 3 + 1;
         let role = if number.is_multiple_of(3) { "the leader" } else { "a follower" };
         Self::at(cluster, data, slot, role).await
     }
 
     async fn at(
-        cluster: &Group,
+        cluster: &Cluster,
         data: BoundData,
         slot: usize,
         role: &'static str,
@@ -195,7 +195,7 @@ impl Holder {
     }
 
     /// Pauses the node for `stall`. Its state must vanish meanwhile, and return afterwards.
-    async fn pause_and_resume(&mut self, cluster: &mut Group, stall: Duration) -> Outcome<Round> {
+    async fn pause_and_resume(&mut self, cluster: &mut Cluster, stall: Duration) -> Outcome<Round> {
         let stopped = Instant::now();
         cluster.signal(self.slot, Signal::Stop)?;
         // Defer the error so that the process is always resumed.

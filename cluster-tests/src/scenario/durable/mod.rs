@@ -16,7 +16,7 @@ use self::damage::{Damage, KINDS};
 use crate::harness::disks;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
-use crate::harness::process::{Group, Settings, wait_for};
+use crate::harness::process::{Cluster, Settings, wait_for};
 use crate::harness::reply::Reply;
 use crate::jepsen::nemesis::write_until_exit;
 use crate::jepsen::{Plan, Run, Style};
@@ -97,8 +97,8 @@ async fn kill_rounds(
         let folder = image.map(|image| image.folder().join(format!("data{slot}")));
         plan.cluster.options_mut(slot).data_folder = folder;
     }
-    let ids = |cluster: &Group| Vec::from_iter(cluster.nodes().map(|node| node.id.clone()));
-    let restart = async |cluster: &mut Group| {
+    let ids = |cluster: &Cluster| Vec::from_iter(cluster.nodes().map(|node| node.id.clone()));
+    let restart = async |cluster: &mut Cluster| {
         let first = ids(cluster);
         image.map_or(Ok(()), disks::Image::cut_power)?;
         cluster.kill_all(&SLOTS).await?;
@@ -124,7 +124,7 @@ async fn kill_rounds(
 }
 
 /// Writes enough for some snapshots, and a little more.
-async fn fill(cluster: &Group) -> Outcome {
+async fn fill(cluster: &Cluster) -> Outcome {
     let (mut client, value) = (cluster.node(1)?.client().await?, vec![b'f'; 4096]);
     for number in 0..50 {
         let key = format!("fill{}", number % 4);
@@ -136,7 +136,7 @@ async fn fill(cluster: &Group) -> Outcome {
 
 /// Damages each file of one node in turn, while two other nodes keep intact copies.
 async fn damage_one_of_three(args: &DurableArgs) -> Outcome {
-    let damage = async |cluster: &mut Group, index, kind| {
+    let damage = async |cluster: &mut Cluster, index, kind| {
         fill(cluster).await?;
         cluster.kill_all(&SLOTS).await?;
         let folder = cluster.data_folder(1);
@@ -180,7 +180,7 @@ fn damage_file(folder: &Path, index: usize, kind: Damage) -> Outcome<Option<Stri
 }
 
 /// Starts n1, which must either serve or exit with code 1. Returns the reason if it exits.
-async fn start_damaged(cluster: &mut Group) -> Outcome<Option<String>> {
+async fn start_damaged(cluster: &mut Cluster) -> Outcome<Option<String>> {
     let mut process = cluster.spawn(1)?;
     let start = wait_for("it to serve or to exit", START_TIMEOUT, || {
         let reason = process.exit_reason().transpose();
@@ -208,7 +208,7 @@ async fn damage_a_node_alone(args: &DurableArgs) -> Outcome {
 
 /// Damages one file of a single node, which may lose only its most recent writes. Returns `false`
 /// past the last file.
-async fn damage_alone(cluster: &mut Group, index: usize, kind: Damage) -> Outcome<bool> {
+async fn damage_alone(cluster: &mut Cluster, index: usize, kind: Damage) -> Outcome<bool> {
     let mut client = cluster.node(1)?.client().await?;
     let mut appended = Vec::new();
     for number in 1..=2 * APPENDS {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use self::voters::VoterShortage;
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, text};
-use crate::harness::process::{Group, Settings};
+use crate::harness::process::{Cluster, Settings};
 use crate::harness::rng::Rng;
 use crate::jepsen::{Plan, Style};
 
@@ -88,63 +88,63 @@ struct Fleet<'a> {
 }
 
 impl Fleet<'_> {
-    async fn run_sizes(&mut self, group: &mut Group) -> Outcome {
+    async fn run_sizes(&mut self, cluster: &mut Cluster) -> Outcome {
         for size in self.args.sizes.iter().copied() {
-            self.resize(group, size).await?;
+            self.resize(cluster, size).await?;
             let until = Instant::now() + Duration::from_secs_f64(self.args.hold);
             while Instant::now() < until {
                 sleep(Duration::from_millis(100)).await;
-                group.ensure_running()?;
-                self.resize(group, size).await?;
+                cluster.ensure_running()?;
+                self.resize(cluster, size).await?;
             }
-            group.settle(size.min(3), Duration::from_secs_f64(self.args.voters_late)).await?;
+            cluster.settle(size.min(3), Duration::from_secs_f64(self.args.voters_late)).await?;
         }
         Ok(())
     }
 
     /// Starts or stops processes until `size` are running, and kills one whenever a kill is due.
-    async fn resize(&mut self, group: &mut Group, size: usize) -> Outcome {
+    async fn resize(&mut self, cluster: &mut Cluster, size: usize) -> Outcome {
         loop {
-            self.kill_if_due(group).await?;
-            let live = group.slots();
+            self.kill_if_due(cluster).await?;
+            let live = cluster.slots();
             let count = live.len().abs_diff(size).min(self.args.at_once);
             if count == 0 {
                 return Ok(());
             } else if live.len() < size {
-                let slots = group.new_slots(count);
-                group.start_nodes(&slots).await?;
-                self.log_event(group, &format!("started {slots:?}"));
+                let slots = cluster.new_slots(count);
+                cluster.start_nodes(&slots).await?;
+                self.log_event(cluster, &format!("started {slots:?}"));
             } else {
                 let mut slots = BTreeSet::new();
                 while slots.len() < count {
                     slots.extend(self.rng.pick(&live));
                 }
                 let slots = Vec::from_iter(slots);
-                group.leave(&slots).await?;
-                self.log_event(group, &format!("{slots:?} left"));
+                cluster.leave(&slots).await?;
+                self.log_event(cluster, &format!("{slots:?} left"));
             }
         }
     }
 
-    async fn kill_if_due(&mut self, group: &mut Group) -> Outcome {
-        let live = group.slots();
+    async fn kill_if_due(&mut self, cluster: &mut Cluster) -> Outcome {
+        let live = cluster.slots();
         if Instant::now() < self.next_kill || live.len() < 3 {
             return Ok(());
         }
         // Aim half the kills at the leader, which a uniform choice among twenty would rarely hit.
-        let leader = group.view().await.leader().map(|leader| leader.slot);
+        let leader = cluster.view().await.leader().map(|leader| leader.slot);
         let victim = leader.filter(|_| self.rng.below(2) == 0);
         let Some(victim) = victim.or_else(|| self.rng.pick(&live)) else { return Ok(()) };
-        group.kill(victim).await?;
+        cluster.kill(victim).await?;
         let every = Duration::from_secs_f64(self.args.kill_every);
         self.next_kill = Instant::now() + self.rng.between(every, every + every / 3);
         let role = if leader == Some(victim) { ", the leader" } else { "" };
-        self.log_event(group, &format!("killed n{victim}{role}"));
+        self.log_event(cluster, &format!("killed n{victim}{role}"));
         Ok(())
     }
 
-    fn log_event(&self, group: &Group, event: &str) {
-        let (seconds, live) = (self.start.elapsed().as_secs_f64(), group.slots().len());
+    fn log_event(&self, cluster: &Cluster, event: &str) {
+        let (seconds, live) = (self.start.elapsed().as_secs_f64(), cluster.slots().len());
         figures::note(format!("{seconds:7.1} s  {live:2} live  {event}"));
     }
 }

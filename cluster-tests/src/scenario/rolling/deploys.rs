@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::harness::client::Client;
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, text};
-use crate::harness::process::{Discovery, Group, Settings};
+use crate::harness::process::{Cluster, Discovery, Settings};
 
 /// How long a node may take to receive the state, when it starts or when others leave.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
@@ -28,7 +28,7 @@ pub(super) fn settings() -> Settings {
 }
 
 /// Runs a rolling update, a blue/green deploy, and a scale-down to three nodes and back.
-pub(super) async fn run(cluster: &mut Group, megabytes: usize) -> Outcome {
+pub(super) async fn run(cluster: &mut Cluster, megabytes: usize) -> Outcome {
     let keys = megabytes * 1_000_000 / VALUE_BYTES;
     let mut client = leader_client(cluster).await?;
     for key in 0..keys {
@@ -59,7 +59,7 @@ pub(super) async fn run(cluster: &mut Group, megabytes: usize) -> Outcome {
 }
 
 /// Waits for three voters, and checks the end of each value.
-async fn check(cluster: &mut Group, keys: usize, step: &str, longest_leave: Duration) -> Outcome {
+async fn check(cluster: &mut Cluster, keys: usize, step: &str, longest_leave: Duration) -> Outcome {
     let started = Instant::now();
     cluster.settle(VOTERS, TRANSFER_TIMEOUT).await.map_err(|it| it.during(step))?;
     let settled = text(started.elapsed());
@@ -80,12 +80,12 @@ fn value(key: usize) -> Vec<u8> {
     format!("{key:010}").repeat(VALUE_BYTES / 10).into_bytes()
 }
 
-async fn leader_client(cluster: &Group) -> Outcome<Client> {
+async fn leader_client(cluster: &Cluster) -> Outcome<Client> {
     cluster.endpoint(cluster.leader().await?)?.open().await
 }
 
 /// Stops containers at once and deletes their folders. Returns how long the last one took.
-async fn remove(cluster: &mut Group, slots: &[usize]) -> Outcome<Duration> {
+async fn remove(cluster: &mut Cluster, slots: &[usize]) -> Outcome<Duration> {
     let longest = cluster.leave(slots).await?;
     slots.iter().try_for_each(|slot| std::fs::remove_dir_all(cluster.rendezvous_folder(*slot)))?;
     Ok(longest)

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, text};
-use crate::harness::process::{Group, Settings};
+use crate::harness::process::{Cluster, Settings};
 use crate::jepsen::{Plan, SETTLE_DEADLINE, Style};
 
 /// Command-line arguments.
@@ -68,7 +68,7 @@ pub async fn run(args: &RollingArgs) -> Outcome {
     steps.await
 }
 
-async fn restart_each(cluster: &mut Group) -> Outcome {
+async fn restart_each(cluster: &mut Cluster) -> Outcome {
     let slots = cluster.slots();
     for slot in slots.iter().copied() {
         let start = Instant::now();

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::Group;
+use crate::harness::process::Cluster;
 use crate::harness::rng::Rng;
 
 /// Makes the cluster replace dead voters quickly.
@@ -47,7 +47,7 @@ impl FleetEvents {
 /// # Errors
 /// Fails if no join and kill happen in time, or a node misbehaves.
 pub(super) async fn run(
-    group: &mut Group,
+    cluster: &mut Cluster,
     nodes: usize,
     is_done: impl Fn() -> bool,
     mut rng: Rng,
@@ -57,18 +57,18 @@ pub(super) async fn run(
     let mut next_voter = Instant::now() + VOTER_KILL_INTERVAL / 3;
     loop {
         sleep(rng.between(EVENT_INTERVAL.0, EVENT_INTERVAL.1)).await;
-        group.ensure_running()?;
+        cluster.ensure_running()?;
         if events.has_join_and_kill() && is_done() {
             return Ok(events);
         }
         if !events.has_join_and_kill() && start.elapsed() > COVERAGE_TIMEOUT {
             return Err(events.coverage_failure());
         }
-        let live = group.slots().len();
-        let view = group.view().await;
+        let live = cluster.slots().len();
+        let view = cluster.view().await;
         let voters: Vec<String> =
             view.leader().map(|leader| leader.voters.clone()).unwrap_or_default();
-        let open = group.open();
+        let open = cluster.open();
         let non_voting: Vec<usize> =
             open.iter().filter(|node| !voters.contains(&node.id)).map(|node| node.slot).collect();
         let voting: Vec<usize> =
@@ -81,8 +81,8 @@ pub(super) async fn run(
         let text = if grow {
             // Sometimes start two at once, which must also discover each other.
             let count = 1 + usize::from(rng.below(3) == 0);
-            let slots = group.new_slots(count);
-            group.start_nodes(&slots).await?;
+            let slots = cluster.new_slots(count);
+            cluster.start_nodes(&slots).await?;
             events.joins += count;
             format!("started {slots:?}")
         } else if live <= 3 {
@@ -95,11 +95,11 @@ pub(super) async fn run(
             }
             let role = if is_voter_due { " (a voter)" } else { "" };
             if events.kills == 0 || rng.below(3) > 0 {
-                group.kill(slot).await?;
+                cluster.kill(slot).await?;
                 events.kills += 1;
                 format!("killed n{slot}{role}")
             } else {
-                group.leave(&[slot]).await?;
+                cluster.leave(&[slot]).await?;
                 events.leaves += 1;
                 format!("n{slot} left{role}")
             }
@@ -107,7 +107,7 @@ pub(super) async fn run(
         figures::note(format!(
             "{:6.1} s  {:2} live  {text}",
             start.elapsed().as_secs_f64(),
-            group.slots().len()
+            cluster.slots().len()
         ));
     }
 }

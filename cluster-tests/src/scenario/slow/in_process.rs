@@ -15,7 +15,7 @@ use super::load::{Load, number_of, watch_memory};
 use super::{CHANNEL, SlowArgs, Trial, check_memory, check_ratio};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::Group;
+use crate::harness::process::Cluster;
 use crate::harness::sequence::SequenceCheck;
 
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const READERS: usize = 2;
 
 /// Measures both policies.
-pub(super) async fn run(args: &SlowArgs, cluster: &Group) -> Outcome {
+pub(super) async fn run(args: &SlowArgs, cluster: &Cluster) -> Outcome {
     let mut config = quorate::Config::default();
     config.pubsub.subscriber.hard = format!("{} MiB", args.hard)
         .parse()

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{CHANNEL, SlowArgs};
 use crate::harness::client::{Client, encode};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::{Group, resident};
+use crate::harness::process::{Cluster, resident};
 use crate::harness::pushes::{self, PubSubEvent, next_event, subscribe};
 use crate::harness::sequence::SequenceCheck;
 
@@ -60,7 +60,7 @@ impl Shared {
 
 impl Load {
     /// Starts the publisher at the first node and readers at all of them.
-    pub(super) async fn start(cluster: &Group, args: &SlowArgs) -> Outcome<Self> {
+    pub(super) async fn start(cluster: &Cluster, args: &SlowArgs) -> Outcome<Self> {
         let shared = Arc::new(Shared::default());
         let mut readers = Vec::new();
         for node in cluster.open().iter().cycle().take(args.readers) {

@@ -19,7 +19,7 @@ use self::load::{Load, Memory};
 use self::subscriber::{Eviction, SlowSubscriber};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::{Group, Node, Settings};
+use crate::harness::process::{Cluster, Node, Settings};
 use crate::jepsen::Plan;
 
 /// Fraction of the delivery rate that the other subscribers must keep.
@@ -74,7 +74,7 @@ impl SlowArgs {
     async fn play(
         &self,
         name: &str,
-        part: impl AsyncFnOnce(&Self, &Group) -> Outcome,
+        part: impl AsyncFnOnce(&Self, &Cluster) -> Outcome,
     ) -> Outcome<usize> {
         let config = format!("[resp]\noutput_pubsub_hard_max = \"{} MiB\"\n", self.hard);
         let plan = Plan::new("slow", self.nodes, Settings { config, ..Settings::default() })?;
@@ -157,7 +157,7 @@ fn check_memory(name: &str, memory: Memory, growth_max: u64) -> Outcome {
 }
 
 /// Tests the default policy, which disconnects a slow subscriber. Each is then replaced.
-async fn test_disconnect(args: &SlowArgs, cluster: &Group) -> Outcome {
+async fn test_disconnect(args: &SlowArgs, cluster: &Cluster) -> Outcome {
     let name = "policy disconnect";
     let node = cluster.node(SLOW_SLOT)?;
     let load = Load::start(cluster, args).await?;
@@ -224,7 +224,7 @@ async fn check_disconnects(name: &str, node: &Node, cuts: &[Eviction]) -> Outcom
 }
 
 /// Tests the policy that drops the oldest messages and reports their number to the subscriber.
-async fn test_drop_oldest(args: &SlowArgs, cluster: &Group) -> Outcome {
+async fn test_drop_oldest(args: &SlowArgs, cluster: &Cluster) -> Outcome {
     let name = "policy oldest";
     let node = cluster.node(SLOW_SLOT)?;
     let load = Load::start(cluster, args).await?;

@@ -15,7 +15,7 @@ pub(in super::super) async fn install(
     cuts: &BTreeSet<Cut>,
     detail: &str,
 ) -> FaultStatus {
-    let Some(network) = env.group.network() else {
+    let Some(network) = env.cluster.network() else {
         return FaultStatus::Skipped("the nodes have no network of their own".into());
     };
     if cuts.is_empty() {
@@ -45,7 +45,7 @@ pub(in super::super) async fn install(
 
 /// Removes all cuts and verifies that all nodes reach each other.
 pub(in super::super) async fn heal(env: &FaultEnv) -> Outcome {
-    let Some(network) = env.group.network() else { return Ok(()) };
+    let Some(network) = env.cluster.network() else { return Ok(()) };
     network.cut(&BTreeSet::new())?;
     let listed = network.cuts()?;
     if !listed.is_empty() {

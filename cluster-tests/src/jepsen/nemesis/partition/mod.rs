@@ -124,7 +124,7 @@ impl Injector for Partition {
         let depends_on_leader = ![RING, ONE_WAY].contains(&mode);
         if depends_on_leader && matches!(status, FaultStatus::Installed(_)) {
             // The node keeps its role until a new election, which takes longer than this check.
-            let view = env.group.view().await;
+            let view = env.cluster.view().await;
             let is_same =
                 view.statuses.iter().any(|node| node.slot == leader && node.role == "leader");
             let lost = || FaultStatus::Indeterminate(format!("{text}: n{leader} leads no longer"));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Group, not_running};
+use super::{Cluster, not_running};
 use crate::check::history::ProcessEvent;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::process::{Node, Signal};
@@ -12,7 +12,7 @@ use crate::harness::process::{Node, Signal};
 /// How long a process may take to exit.
 const EXIT_DEADLINE: Duration = Duration::from_secs(30);
 
-impl Group {
+impl Cluster {
     /// Kills the process in `slot`, simulating a crash.
     ///
     /// # Errors

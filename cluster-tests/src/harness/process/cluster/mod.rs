@@ -55,7 +55,7 @@ pub enum Discovery {
 
 /// A set of node processes, addressed by slot.
 #[derive(Debug)]
-pub struct Group {
+pub struct Cluster {
     /// The settings of the nodes that start from now on.
     pub settings: Settings,
     /// The path of the `quorate` program.
@@ -69,7 +69,7 @@ pub struct Group {
     events: ProcessLog,
 }
 
-impl Group {
+impl Cluster {
     /// Prepares a cluster without nodes.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{Discovery, FORM_DEADLINE, Group, Settings};
+use super::{Cluster, Discovery, FORM_DEADLINE, Settings};
 use crate::check::history::ProcessEvent;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome, ensure};
@@ -15,7 +15,7 @@ use crate::harness::process::{Node, NodeOptions, Process, free_addresses, http_g
 /// The Redis port's password, required when it listens beyond loopback.
 const PASSWORD: &str = "only for tests on a private network";
 
-impl Group {
+impl Cluster {
     /// Starts `count` nodes on loopback, and waits until each has accepted a write.
     ///
     /// # Errors
@@ -24,11 +24,11 @@ impl Group {
         Self::start_with(count, |_, _, _| Ok(())).await
     }
 
-    /// Like [`Group::start`], but `adapt` first gets each slot, its options and the cluster's
+    /// Like [`Cluster::start`], but `adapt` first gets each slot, its options and the cluster's
     /// folder.
     ///
     /// # Errors
-    /// As [`Group::start`], or when `adapt` fails.
+    /// As [`Cluster::start`], or when `adapt` fails.
     pub async fn start_with(
         count: usize,
         mut adapt: impl FnMut(usize, &mut NodeOptions, &Path) -> Outcome,
@@ -105,7 +105,7 @@ impl Group {
     }
 
     /// Starts a process in `slot` without waiting for it. It belongs to the caller until
-    /// [`Group::adopt`].
+    /// [`Cluster::adopt`].
     ///
     /// # Errors
     /// When the program cannot be started.
@@ -114,7 +114,7 @@ impl Group {
         self.spawn_with(slot, None, &self.slots())
     }
 
-    /// Waits until a process from [`Group::spawn`] serves, and opens its endpoint.
+    /// Waits until a process from [`Cluster::spawn`] serves, and opens its endpoint.
     ///
     /// # Errors
     /// When the node does not serve within [`FORM_DEADLINE`].
