@@ -4,7 +4,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, Encoder, MapSchema, Schema, type } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { services } from "../../cluster-tests/games/colyseus/place.mjs";
+import { services } from "../../cluster-tests/games/colyseus/services.mjs";
 
 const place = JSON.parse(process.argv[2]);
 const ENTITIES = 200;

@@ -14,7 +14,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import WebSocket from "ws";
 import { Bucket } from "../../cluster-tests/rig/bucket.mjs";
 import { finish, step, until } from "../../cluster-tests/rig/steps.mjs";
-import { start } from "../../cluster-tests/games/colyseus/harness.mjs";
+import { start } from "../../cluster-tests/games/colyseus/processes.mjs";
 import { startServer, startRedis } from "../../cluster-tests/rig/launch.mjs";
 import { BRIDGE_IP, Network } from "../../cluster-tests/rig/machines.mjs";
 

@@ -68,7 +68,7 @@ for word in "${words[@]}"; do
   case $word in
     port)
       [[ $place == redis ]] && wrapper=("$tools" with --redis --) || wrapper=("$tools" with --)
-      run 0.18 300 test.mjs
+      run 0.18 300 port.mjs
       wrapper=("$tools" with --config "$here/games/colyseus/bind.toml" --)
       [[ $place == redis ]] || run 0.18 300 crash.mjs
       ;;

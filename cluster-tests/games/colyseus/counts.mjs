@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { RedisDriver } from "@colyseus/redis-driver";
 import { finish, step, until } from "../../rig/steps.mjs";
-import { fragile, heard, quiet, start } from "./harness.mjs";
+import { fragile, heard, quiet, start } from "./processes.mjs";
 import { freePort } from "../../rig/launch.mjs";
-import { embedded, redisServer } from "./place.mjs";
+import { embedded, redisServer } from "./services.mjs";
 
 /** Each returns the listing of the only room, which has so many `clients`. */
 const readers = {

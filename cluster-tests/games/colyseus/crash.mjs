@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { Redis } from "ioredis";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { echo, fragile, nodes, quiet, start } from "./harness.mjs";
+import { echo, fragile, nodes, quiet, start } from "./processes.mjs";
 
 const KILLS = 5;
 const [host, port] = nodes[2].split(":");

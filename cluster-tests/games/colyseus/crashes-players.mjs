@@ -1,4 +1,4 @@
-// The players of `crashes-game.mjs`, who count what a fault has done to their matches.
+// The players of `rooms/crashes.mjs`, who count what a fault has done to their matches.
 // Invariant: this file imports nothing, and `Players` takes and returns only plain data, so it also runs in a browser.
 
 /** The mean time before a player's next input. With the round trip, a card table makes a move a second. */

@@ -52,7 +52,7 @@ export class Site {
     const { enter, ip, temporary } = machine;
     const env = { PATH, NAPI_RS_NATIVE_LIBRARY_PATH, TMPDIR: temporary, ...this.#env };
     env.NODE_COMPILE_CACHE = join(folder(), "compiled");
-    const place = { file: "crashes-game.mjs", enter, ip, variants: VARIANTS };
+    const place = { file: "rooms/crashes.mjs", enter, ip, variants: VARIANTS };
     Object.assign(await this.fleet.add(place, { env, deadline: 90_000 }), { machine });
   }
 

@@ -4,9 +4,9 @@
 // those cannot do is not asked of them.
 import assert from "node:assert/strict";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { quiet, start, startAll } from "./harness.mjs";
-import { talk, Visitors } from "./load.mjs";
-import { embedded, redisServer } from "./place.mjs";
+import { quiet, start, startAll } from "./processes.mjs";
+import { talk, Visitors } from "./players.mjs";
+import { embedded, redisServer } from "./services.mjs";
 
 const COUNT = 4;
 const KILLS = Number(process.env.QUORATE_TEST_KILLS ?? 4);

@@ -21,7 +21,7 @@ async function play(name, count, place, check) {
   if (!name.includes(process.argv[2] ?? "")) return;
   let fleet;
   const run = async () => {
-    fleet = await Fleet.start(count, { file: "deploys-game.mjs", ...place });
+    fleet = await Fleet.start(count, { file: "rooms/cards.mjs", ...place });
     await check(fleet, ...fleet.sides);
     assert.deepEqual(complaints.splice(0), []);
   };
@@ -447,7 +447,7 @@ await play(
 await play(
   "a room with hooks goes to and from release 0.3.0 by deploys and crashes, then to an appended schema",
   1,
-  { file: "moving-game.mjs", ...RELEASED },
+  { file: "rooms/arena.mjs", ...RELEASED },
   async (fleet) => {
     const player = await Player.enter(fleet.address, "create", "game", { name: "spy", tickMs: 40 });
     rooms.push(player.room);
@@ -524,13 +524,13 @@ await play(
   1,
   { ...RELEASE_0_4, attach: { drainSeconds: 60 } },
   async (fleet, old) => {
-    const source = readFileSync(new URL("deploys-quest.mjs", import.meta.url), "utf8");
+    const source = readFileSync(new URL("rooms/quest.mjs", import.meta.url), "utf8");
     const edited = source.replaceAll("gold", "coins").replace("pid, coins", "pid, gold: coins");
-    writeFileSync(new URL("deploys-quest-edited.mjs", import.meta.url), edited);
+    writeFileSync(new URL("rooms/quest-edited.mjs", import.meta.url), edited);
     const player = await enter(fleet, old, "quest");
     await playQuest(player, old, 1);
     await old.ask("passHour", player.roomId);
-    await add(fleet, { package: undefined, quest: "./deploys-quest-edited.mjs" });
+    await add(fleet, { package: undefined, quest: "./quest-edited.mjs" });
     old.signal("SIGTERM");
     await until(() => player.drops > 0 || /Quest\) cannot move: (?!.*in time)/.test(old.output()));
     await playQuest(player, old, 2);

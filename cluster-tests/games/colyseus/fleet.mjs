@@ -9,8 +9,8 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { finish, step, within } from "../../rig/steps.mjs";
-import { fragile, quiet, start } from "./harness.mjs";
-import { talk } from "./load.mjs";
+import { fragile, quiet, start } from "./processes.mjs";
+import { talk } from "./players.mjs";
 import { NAME, Network } from "../../rig/machines.mjs";
 
 const [mode, minutes = 0] = process.argv.slice(2);

@@ -15,7 +15,7 @@ import { startFlyProxy } from "./fly-proxy.mjs";
 import { finish, step, until, within } from "../../rig/steps.mjs";
 import { FORWARDING, Fleet, Player, complaints } from "./moving-fleet.mjs";
 import { freePort, startServer } from "../../rig/launch.mjs";
-import { embedded } from "./place.mjs";
+import { embedded } from "./services.mjs";
 
 const PATIENCE_MS = 60_000;
 const IMPATIENT = { hangTimeoutMs: 2_000 };
@@ -479,7 +479,7 @@ if (existsSync(PM2) && isWanted("pm2 reload")) {
     join(home, "game.json"),
     JSON.stringify({
       apps: [
-        { name: "game", script: "moving-game.mjs", args, exec_mode: "cluster", instances: 2, kill_timeout: 15_000 },
+        { name: "game", script: "rooms/arena.mjs", args, exec_mode: "cluster", instances: 2, kill_timeout: 15_000 },
       ],
     }),
   );

@@ -12,8 +12,8 @@ import { Duplex } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Callbacks, Client } from "@colyseus/sdk";
 import { until, within } from "../../rig/steps.mjs";
-import { start } from "./harness.mjs";
-import { embedded } from "./place.mjs";
+import { start } from "./processes.mjs";
+import { embedded } from "./services.mjs";
 
 /** A stock client reconnects only once it has been in its room for 5 s. */
 export const MIN_UPTIME_MS = 5_000;
@@ -107,7 +107,7 @@ export class Fleet {
     return `ws://127.0.0.1:${listener.address().port}`;
   }
 
-  /** `options` are those of `start` in harness.mjs. */
+  /** `options` are those of `start` in processes.mjs. */
   async add({ slot, ...more } = {}, options = {}) {
     const { enter } = this.machines[slot] ?? {};
     const ip = enter ? `10.77.0.${slot + 1}` : "127.0.0.1";
@@ -123,7 +123,7 @@ export class Fleet {
     };
     const { hangTimeoutMs, host } = { ...this.place, ...more };
     const cluster = { ...(enter ? apart : this.#together.place().cluster), hangTimeoutMs, ...(host && { host }) };
-    const place = { file: "moving-game.mjs", enter, ip, cluster, journal: this.journal, ...this.place, ...more };
+    const place = { file: "rooms/arena.mjs", enter, ip, cluster, journal: this.journal, ...this.place, ...more };
     const side = await start(place, options);
     this.sides.push(Object.assign(side, { slot, sockets: new Set() }));
     side.ended.then(() => {

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, within } from "../../rig/steps.mjs";
-import { echo, fragile, quiet, start, startAll } from "./harness.mjs";
-import { talk } from "./load.mjs";
-import { embedded, redisServer } from "./place.mjs";
+import { echo, fragile, quiet, start, startAll } from "./processes.mjs";
+import { talk } from "./players.mjs";
+import { embedded, redisServer } from "./services.mjs";
 import { Quota, memory } from "./usage.mjs";
 
 const [seconds = 60, ...chosen] = process.argv.slice(2);

@@ -3,7 +3,7 @@
 // presence or which driver it plays on.
 import assert from "node:assert/strict";
 import { step, until } from "../../rig/steps.mjs";
-import { echo, fragile, heard, quiet } from "./harness.mjs";
+import { echo, fragile, heard, quiet } from "./processes.mjs";
 
 const line = process.env.QUORATE_TEST_COLYSEUS?.slice(0, 4);
 

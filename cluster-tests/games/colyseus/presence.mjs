@@ -2,8 +2,8 @@
 // Owns: the places and how many processes there are. Does not own: what is played (`plays.mjs`). Invariant: what runs on the
 // embedded cluster is what runs on the published RedisPresence and RedisDriver.
 import { finish, step, until } from "../../rig/steps.mjs";
-import { fragile, quiet, startAll } from "./harness.mjs";
-import { embedded, redisServer } from "./place.mjs";
+import { fragile, quiet, startAll } from "./processes.mjs";
+import { embedded, redisServer } from "./services.mjs";
 import { end, play, share } from "./plays.mjs";
 
 for (const count of [2, 4]) {

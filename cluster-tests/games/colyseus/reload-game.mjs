@@ -3,7 +3,7 @@
 // of a write only after the cluster has acknowledged it.
 import { Room, Server } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { services } from "./place.mjs";
+import { services } from "./services.mjs";
 
 const port = Number(process.env.PORTS.split(",")[Number(process.env.NODE_APP_INSTANCE)]);
 const { presence, driver } = await services({ cluster: {} });

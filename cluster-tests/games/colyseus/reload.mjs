@@ -10,7 +10,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Client } from "@colyseus/sdk";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { fragile, heard } from "./harness.mjs";
+import { fragile, heard } from "./processes.mjs";
 import { freePort } from "../../rig/launch.mjs";
 
 const rounds = Number(process.argv[2] ?? 1);

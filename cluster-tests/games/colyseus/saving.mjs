@@ -7,7 +7,7 @@ import { ArraySchema, MapSchema, Schema, StateView, type, view } from "@colyseus
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import Matter from "matter-js";
 import { finish, step } from "../../rig/steps.mjs";
-import { start } from "./harness.mjs";
+import { start } from "./processes.mjs";
 
 const TURNS = 5;
 const SAVES = { table: 100, physics: 10 };

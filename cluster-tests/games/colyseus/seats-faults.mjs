@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { start } from "./harness.mjs";
+import { start } from "./processes.mjs";
 import { startRedis } from "../../rig/launch.mjs";
 import { BRIDGE_IP, NAME, Network } from "../../rig/machines.mjs";
 import { closeAndAsk, crowd, leave, range } from "./seats-players.mjs";
@@ -51,7 +51,7 @@ class Fleet {
     if (!machine.holder) await machine.boot();
     if (!this.redis && variables !== "port") network.list(machine, true);
     const env = { ...process.env, QUORATE_TEST_PACKAGE: "quorate", TMPDIR: machine.temporary, QUORATE_URL: this.url };
-    const place = { ...store, file: "seats-game.mjs", ip: machine.ip, enter: machine.enter };
+    const place = { ...store, file: "rooms/seats.mjs", ip: machine.ip, enter: machine.enter };
     const options = { env: { ...env, ...(variables !== "port" && variables) }, deadline: 90_000 };
     this.games[slot] = Object.assign(await start(place, options), { machine });
   }

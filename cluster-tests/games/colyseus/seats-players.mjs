@@ -1,6 +1,6 @@
 // The players of seats.mjs and seats-faults.mjs.
 import assert from "node:assert/strict";
-import { fragile, quiet } from "./harness.mjs";
+import { fragile, quiet } from "./processes.mjs";
 
 let serial = 0;
 export const newCode = () => `code${serial++}`;

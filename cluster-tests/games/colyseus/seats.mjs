@@ -1,11 +1,11 @@
 // Who gets which seat in a healthy fleet with two light nodes, and in which order calls arrive: `node seats.mjs`.
 import assert from "node:assert/strict";
 import { finish, step, until } from "../../rig/steps.mjs";
-import { fragile, heard, quiet, start } from "./harness.mjs";
-import { embedded } from "./place.mjs";
+import { fragile, heard, quiet, start } from "./processes.mjs";
+import { embedded } from "./services.mjs";
 import { closeAndAsk, crowd, enter, leave, newCode, range } from "./seats-players.mjs";
 
-const place = { ...embedded().place(), file: "seats-game.mjs" };
+const place = { ...embedded().place(), file: "rooms/seats.mjs" };
 const launch = (copy) => start(place, { env: { ...process.env, QUORATE_COPY: copy } });
 const games = [await launch(), ...(await Promise.all([launch(), launch()]))];
 games.push(...(await Promise.all([launch("never"), launch("never")])));

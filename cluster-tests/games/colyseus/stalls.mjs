@@ -112,7 +112,7 @@ await play(
 await play(
   "a room that cannot be saved outlives its owner's hang",
   2,
-  { hangTimeoutMs: 2_000, file: "deploys-game.mjs" },
+  { hangTimeoutMs: 2_000, file: "rooms/cards.mjs" },
   async (fleet, _, a, b) => {
     const { roomId } = await a.ask("create", "stuck");
     const room = await new Client(a.address).joinById(roomId);

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { fragile, quiet, start } from "./harness.mjs";
-import { embedded } from "./place.mjs";
+import { fragile, quiet, start } from "./processes.mjs";
+import { embedded } from "./services.mjs";
 
 const PROCESSES = 4;
 const RELEASES = {

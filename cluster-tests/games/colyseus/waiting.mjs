@@ -17,7 +17,7 @@ const seed = Number(process.argv[3] ?? randomInt(2 ** 31));
 let state = seed;
 const pick = (list) => list[((state = (Math.imul(state, 1103515245) + 12345) >>> 0) >>> 8) % list.length];
 
-const fleet = await Fleet.start(3, { file: "waiting-game.mjs", saveEveryMs: SAVE_EVERY_MS });
+const fleet = await Fleet.start(3, { file: "rooms/waiting.mjs", saveEveryMs: SAVE_EVERY_MS });
 const choices = await fleet.sides[0].ask("choices");
 
 async function ownerOf({ roomId }) {

@@ -8,7 +8,7 @@ import { createAdapter } from "@socket.io/redis-adapter";
 import { Server } from "socket.io";
 import { io } from "socket.io-client";
 import { until } from "../../rig/steps.mjs";
-import { start } from "../../games/colyseus/harness.mjs";
+import { start } from "../../games/colyseus/processes.mjs";
 import { connect } from "./servers.mjs";
 
 export class Fleet {

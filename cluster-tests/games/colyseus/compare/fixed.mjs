@@ -3,8 +3,8 @@
 // fails.
 import { inspect, isDeepStrictEqual } from "node:util";
 import { within } from "../../../rig/steps.mjs";
-import { start } from "../harness.mjs";
-import { embedded, redisServer, services } from "../place.mjs";
+import { start } from "../processes.mjs";
+import { embedded, redisServer, services } from "../services.mjs";
 import { cases } from "./cases.mjs";
 import { talks } from "./talk.mjs";
 

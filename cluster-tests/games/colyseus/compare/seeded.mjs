@@ -2,8 +2,8 @@
 // Invariant: a step's outcomes are equal, or `differences.mjs` allows it; otherwise the seed fails.
 import { inspect } from "node:util";
 import { within } from "../../../rig/steps.mjs";
-import { start } from "../harness.mjs";
-import { embedded, redisServer } from "../place.mjs";
+import { start } from "../processes.mjs";
+import { embedded, redisServer } from "../services.mjs";
 import { DIFFERENCES, MESSAGE_WITHOUT_JSON } from "./differences.mjs";
 import { NAMESPACES, drawPlan } from "./plan.mjs";
 

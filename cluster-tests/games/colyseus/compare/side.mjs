@@ -4,7 +4,7 @@ import { EventEmitter, once } from "node:events";
 import { setImmediate } from "node:timers/promises";
 import { LobbyRoom, matchMaker } from "@colyseus/core";
 import Redis from "ioredis";
-import { services } from "../place.mjs";
+import { services } from "../services.mjs";
 import { LINE, Session, act } from "./actions.mjs";
 import { TIES, differenceFor } from "./differences.mjs";
 import { describe, describeFailure, takeKeys } from "./outcome.mjs";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "@colyseus/sdk";
 import { until, within } from "../../../rig/steps.mjs";
-import { start } from "../harness.mjs";
+import { start } from "../processes.mjs";
 import { Fleet } from "../moving-fleet.mjs";
 import { buildRelease } from "./builds.mjs";
 

@@ -2,7 +2,7 @@
 // Owns: their loops and what they have seen. Does not own: the checks. Invariant: nothing here ends a test; what goes wrong is
 // counted and kept with its reason.
 import { within } from "../../rig/steps.mjs";
-import { fragile, quiet } from "./harness.mjs";
+import { fragile, quiet } from "./processes.mjs";
 
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 

@@ -8,7 +8,7 @@ import { WebSocketTransport } from "@colyseus/ws-transport";
 const place = JSON.parse(process.argv[2]);
 const { ClusterDriver, ClusterPresence, Node } = await import(place.package ?? "quorate");
 const { attach, movable, save } = await import(`${place.package ?? "quorate"}/colyseus`);
-const { Quest } = await import(place.quest ?? "./deploys-quest.mjs");
+const { Quest } = await import(place.quest ?? "./quest.mjs");
 const presence = new ClusterPresence(place.cluster);
 const node = new Node(presence);
 

@@ -1,10 +1,10 @@
-// A game process of seats.mjs: `node seats-game.mjs <place>`. Its rooms note each seat that they should not have given.
+// A game process of seats.mjs: `node rooms/seats.mjs <place>`. Its rooms note each seat that they should not have given.
 import { setTimeout as sleep } from "node:timers/promises";
 import { LobbyRoom, matchMaker, Room, Server, updateLobby } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import Redis from "ioredis";
-import { freePort } from "../../rig/launch.mjs";
-import { services } from "./place.mjs";
+import { freePort } from "../../../rig/launch.mjs";
+import { services } from "../services.mjs";
 
 const place = JSON.parse(process.argv[2]);
 const faults = [];

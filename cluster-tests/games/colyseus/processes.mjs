@@ -20,11 +20,11 @@ const children = new Set();
 process.once("exit", () => children.forEach((child) => child.kill("SIGKILL")));
 
 /**
- * A game process at a place (see `place.mjs`). The place may name another `file`, its `cwd` and `execArgv`, and words that
+ * A game process at a place (see `services.mjs`). The place may name another `file`, its `cwd` and `execArgv`, and words that
  * `enter` a namespace. `log` gets all that the process prints.
  */
 export async function start(place, { env, log, deadline = 30_000 } = {}) {
-  const child = fork(fileURLToPath(new URL(place.file ?? "game.mjs", import.meta.url)), [JSON.stringify(place)], {
+  const child = fork(fileURLToPath(new URL(place.file ?? "rooms/counter.mjs", import.meta.url)), [JSON.stringify(place)], {
     cwd: place.cwd,
     execArgv: place.execArgv,
     ...(place.enter && { execPath: place.enter[0], execArgv: [...place.enter.slice(1), process.execPath] }),

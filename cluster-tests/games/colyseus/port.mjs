@@ -3,8 +3,8 @@
 // more while the leader is killed. Invariant: every wait has a deadline, and a failed step is printed as such.
 import assert from "node:assert/strict";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { echo, fragile, https, isCluster, nodes, pids, quiet, start, startAll } from "./harness.mjs";
-import { addresses } from "./place.mjs";
+import { echo, fragile, https, isCluster, nodes, pids, quiet, start, startAll } from "./processes.mjs";
+import { addresses } from "./services.mjs";
 import { end, play, share } from "./plays.mjs";
 
 async function leader() {

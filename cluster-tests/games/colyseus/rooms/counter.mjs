@@ -1,10 +1,10 @@
 // One game process on the published Colyseus packages: `node game.mjs <place>`, where `place` is JSON.
 // Owns: a game room, a lobby, and answers to the test that started it. Does not own: checks, and which presence it is given
-// (`place.mjs`). Invariant: the packages of Colyseus are unmodified, and presence and driver get nothing but their options.
+// (`services.mjs`). Invariant: the packages of Colyseus are unmodified, and presence and driver get nothing but their options.
 import { createRequire } from "node:module";
 import { createServer } from "node:net";
 import { setImmediate } from "node:timers/promises";
-import { services } from "./place.mjs";
+import { services } from "../services.mjs";
 
 // Node.js cannot load the ESM of this version.
 const load = process.env.QUORATE_TEST_COLYSEUS?.startsWith("0.16.0+") ? createRequire(import.meta.url) : (name) => import(name);
