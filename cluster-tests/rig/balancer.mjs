@@ -84,6 +84,11 @@ export class Balancer {
     return `http://${host}:${server.address().port}`;
   }
 
+  /** Returns whether a connection leads to the target. @param {Target} target */
+  leadsTo(target) {
+    return [...this.#clients.values()].includes(target);
+  }
+
   /** Breaks the connections that lead to a target. @param {Target} target */
   disconnect(target) {
     for (const [client, own] of this.#clients) if (own === target) client.destroy();

@@ -1,6 +1,7 @@
 // Starts the processes of the JavaScript tests: nodes, redis-server, scripts that answer calls, and any other program.
-// Whatever is started here ends with this process at the latest, and the temporary folder is removed then.
+// Whatever is started here ends with this process at the latest, and the temporary folders are removed then.
 import { spawn } from "node:child_process";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
@@ -23,6 +24,8 @@ import { fileURLToPath } from "node:url";
 
 /** @type {Set<Program>} */
 const running = new Set();
+/** @type {string[]} */
+const folders = [];
 /** @type {string | undefined} */
 let scratch;
 
@@ -31,17 +34,35 @@ export const killAll = () => Promise.all([...running].map((program) => program.k
 
 process.once("exit", () => {
   killAll();
-  if (scratch) rmSync(scratch, { recursive: true, force: true, maxRetries: 5 });
+  for (const path of folders) rmSync(path, { recursive: true, force: true, maxRetries: 5 });
 });
 
-/** Returns the temporary folder of this process. */
-export const folder = () => (scratch ??= mkdtempSync(join(tmpdir(), "quorate-test-")));
+const exit = () => process.exit(1);
 
-/** Returns a new, empty folder inside that one. */
-export const newFolder = () => mkdtempSync(join(folder(), "f"));
+/** Makes SIGINT and SIGTERM clean up too. That is not the default, because some tests are about those signals. */
+export function exitOnSignals() {
+  for (const signal of ["SIGINT", "SIGTERM"]) process.off(signal, exit).on(signal, exit);
+}
+
+/** Returns a new, empty temporary folder. */
+export function newFolder() {
+  folders.push(mkdtempSync(join(tmpdir(), "quorate-test-")));
+  return folders.at(-1);
+}
+
+/** Returns the same temporary folder at each call. */
+export const folder = () => (scratch ??= newFolder());
 
 export async function freePort(host = "127.0.0.1") {
   const probe = createServer().listen(0, host);
+  await once(probe, "listening");
+  const { port } = probe.address();
+  await once(probe.close(), "close");
+  return port;
+}
+
+export async function freeUdpPort() {
+  const probe = createSocket("udp4").bind(0, "127.0.0.1");
   await once(probe, "listening");
   const { port } = probe.address();
   await once(probe.close(), "close");
@@ -52,8 +73,8 @@ export async function freePort(host = "127.0.0.1") {
 export class Program {
   /** Its standard output and standard error. */
   output = "";
-  /** Its standard error alone. */
-  errors = "";
+  stdout = "";
+  stderr = "";
   isRunning = true;
   #isGroup;
   /** Resolves when its output has ended too, which a process that it has started can delay. */
@@ -72,16 +93,14 @@ export class Program {
     this.name = command.join(" ");
     this.#isGroup = isGroup;
     running.add(this);
-    for (const stream of [this.child.stdout, this.child.stderr]) {
-      stream.setEncoding("utf8").on("data", (text) => {
+    for (const name of ["stdout", "stderr"]) {
+      this.child[name].setEncoding("utf8").on("data", (text) => {
+        this[name] += text;
         this.output += text;
         log?.(text);
+        if (showsErrors && name === "stderr") process.stderr.write(text);
       });
     }
-    this.child.stderr.on("data", (text) => {
-      this.errors += text;
-      if (showsErrors) process.stderr.write(text);
-    });
     /** The exit code, the name of the signal, or why it could not start. @type {Promise<number | string>} */
     this.ended = new Promise((resolve) => {
       const end = (how) => {
@@ -128,6 +147,7 @@ export class Program {
 
   /** Sends a signal, and returns `ended`. @param {NodeJS.Signals} [signal] */
   kill(signal = "SIGKILL") {
+    this.child.ref();
     try {
       if (this.#isGroup) process.kill(-this.pid, signal);
       else this.child.kill(signal);
@@ -198,6 +218,31 @@ export class Script extends Program {
 }
 
 /**
+ * Runs a command to its end, and terminates it after `limitMs`. `code` is its exit code, or the name of a signal.
+ *
+ * @param {(string | number)[]} command
+ * @param {Options & { limitMs?: number }} [options]
+ */
+export async function runToEnd(command, { limitMs = 600_000, ...options } = {}) {
+  const program = new Program(command, options);
+  const timer = setTimeout(() => program.terminate(5_000), limitMs);
+  const code = await program.finished.finally(() => clearTimeout(timer));
+  return Object.assign(program, { code });
+}
+
+/**
+ * Like `runToEnd`, but returns only the output, and rejects unless the exit code is `code`.
+ *
+ * @param {(string | number)[]} command
+ * @param {Options & { limitMs?: number, code?: number }} [options]
+ */
+export async function run(command, { code = 0, ...options } = {}) {
+  const program = await runToEnd(command, options);
+  if (program.code !== code) throw program.failure(program.code);
+  return program.output;
+}
+
+/**
  * Starts a server in an empty folder, and waits until its output matches `ready`.
  *
  * @param {(string | number)[]} command
@@ -228,5 +273,5 @@ export async function startRedis(words = [], port = undefined) {
   port ??= await freePort();
   const program = process.env.QUORATE_REDIS_SERVER ?? "redis-server";
   const command = [program, "--port", port, "--bind", "127.0.0.1", "--save", "", ...words];
-  return Object.assign(await startServer(command, /Ready to accept/), { port });
+  return Object.assign(await startServer(command, /ready to accept/i), { port });
 }

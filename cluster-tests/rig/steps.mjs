@@ -14,7 +14,7 @@ export async function step(name, check, limitMs = 20_000) {
   try {
     const note = await within(limitMs, check());
     counts.passed++;
-    const remark = note && typeof note !== "object" ? `: ${note}` : "";
+    const remark = note && typeof note === "string" ? `: ${note}` : "";
     console.log(`ok      ${name}${remark} (${Math.round(performance.now() - begin)} ms)`);
   } catch (error) {
     counts.failed++;
@@ -72,6 +72,9 @@ export async function until(check, { what = String(check), limitMs = Infinity, e
   if (!found) throw new Error(`not within ${limitMs / 1000} s: ${what}`);
   return found;
 }
+
+/** Like `until`, for a condition that has its own deadline. @param {string} what @param {() => any} check */
+export const expect = (what, check, limitMs = 60_000) => until(check, { what, limitMs });
 
 /**
  * Repeats `check` until it no longer throws, and returns its result. At the deadline, it throws the last error.
