@@ -1,14 +1,13 @@
 // One fleet of matchmaking.mjs and its players, in a network namespace of their own. A join that fails ends the run.
-import { fork, spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
-import { networkInterfaces } from "node:os";
-import { join } from "node:path";
+import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "@colyseus/sdk";
+import { startGame } from "../../cluster-tests/games/colyseus/processes.mjs";
+import { answer, readSettings } from "../../cluster-tests/rig/answer.mjs";
+import { range } from "../../cluster-tests/rig/figures.mjs";
+import { folder, run, startRedis, startServer } from "../../cluster-tests/rig/launch.mjs";
 
-if (Object.keys(networkInterfaces()).join() !== "lo") throw new Error("this needs a network namespace of its own");
-const { side, count, wire, folder: parent, before } = JSON.parse(process.argv[2]);
+if (!process.env.QUORATE_TEST_NETWORK) throw new Error("this needs a network namespace of its own");
+const { side, count, wire, before } = readSettings();
 /** Servers listen on the first address, and are reached through the delay at the second. See wire.c. */
 const [NEAR, FAR] = ["10.9.0.1", "10.9.0.2"];
 const REDIS_PORT = 35000;
@@ -16,43 +15,36 @@ const REDIS_PORT = 35000;
 const [SMALL_FLEET, REPLICAS] = [10, 5];
 /** Light nodes have chosen their gateways after this time. */
 const SETTLE_MS = 12_000;
+/** Longer timeouts, so that a busy machine causes no elections. Heartbeats, probes and leases are as by default. */
+const CONFIG = `[transport]
+idle_timeout = "9s"
+[cluster]
+election_timeout_min = "2s"
+election_timeout_max = "4s"
+session_timeout = "5s"`;
 
-const folder = mkdtempSync(join(parent, "fleet-"));
-const range = (length) => Array.from({ length }, (_, at) => at);
-const children = [];
-const own = (child) => (children.push(child), child);
-process.on("exit", () => children.forEach((child) => child.kill("SIGKILL")));
-for (const event of ["disconnect", "SIGINT", "SIGTERM"]) process.on(event, () => process.exit());
+await run(["ip", "link", "set", "lo", "mtu", 1500]);
+const line = await startServer([wire], /./s, { hasInput: true, showsErrors: true });
+const redis = side === "Redis" && (await startRedis(["--bind", NEAR, "--protected-mode", "no"], REDIS_PORT));
 
-const line = own(spawn(wire, { stdio: ["pipe", "pipe", "inherit"] }));
-await once(line.stdout, "data");
-const redisWords = ["--bind", NEAR, "--port", REDIS_PORT, "--save", "", "--dir", folder, "--protected-mode", "no"];
-const redis = side === "Redis" && own(spawn("redis-server", redisWords));
-if (redis) await new Promise((resolve) => redis.stdout.on("data", (text) => /Ready to accept/.test(text) && resolve()));
-
-async function startGame(at) {
+async function start(at) {
   const port = REDIS_PORT + 10 + at;
-  const store = redis
-    ? { redis: `redis://${FAR}:${REDIS_PORT}` }
-    : {
-        module: side === "before" ? join(before, "index.mjs") : "quorate",
-        listen: `${NEAR}:${port}`,
-        advertise: `${FAR}:${port}`,
-      };
-  const env = { PATH: process.env.PATH, TMPDIR: folder, NODE_ENV: "production" };
-  if (side === "quorate") env.NAPI_RS_NATIVE_LIBRARY_PATH = process.env.NAPI_RS_NATIVE_LIBRARY_PATH;
-  const settings = JSON.stringify({ at, count, port, store });
-  const child = own(fork(new URL("matchmaking-game.mjs", import.meta.url), [settings], { env }));
-  child.on("exit", () => (console.error(`process ${at} of ${side} has ended`), process.exit(1)));
-  const answer = async () => (await once(child, "message"))[0].value;
-  await answer();
-  const ask = (...call) => (child.send(call), answer());
-  return { pid: child.pid, client: new Client(`ws://127.0.0.1:${port}`), ask };
+  const cluster = { cluster: "matchmaking", listen: `${NEAR}:${port}`, advertise: `${FAR}:${port}`, config: CONFIG };
+  const place = { file: `${import.meta.dirname}/matchmaking-game.mjs`, at, count, port };
+  Object.assign(place, redis ? { redis: `${FAR}:${REDIS_PORT}` } : { cluster });
+  const env = { TMPDIR: folder(), NODE_ENV: "production" };
+  if (side === "before") {
+    place.package = `${before}/index.mjs`;
+    env.NAPI_RS_NATIVE_LIBRARY_PATH = undefined;
+  }
+  const game = await startGame(place, { env, isBare: true, showsErrors: true });
+  game.ended.then(() => (console.error(`process ${at} of ${side} has ended`), process.exit(1)));
+  return game;
 }
 
 const games = [];
 while (games.length < count) {
-  const next = range(Math.min(3, count - games.length)).map((at) => startGame(games.length + at));
+  const next = range(Math.min(3, count - games.length)).map((at) => start(games.length + at));
   games.push(...(await Promise.all(next)));
 }
 const askAll = (...call) => Promise.all(games.map((game) => game.ask(...call)));
@@ -82,7 +74,7 @@ function spent() {
 
 /** Returns what `work` has cost, with its result as `waits`. */
 async function costOf(work) {
-  const entries = async () => Math.max(...(await askAll("status")).map((it) => it.entries));
+  const entries = async () => (redis ? 0 : Math.max(...(await askAll("status")).map(({ raft }) => raft.applied)));
   const first = await entries();
   await sleep(100);
   const begin = spent();
@@ -127,9 +119,9 @@ const plays = {
   },
 };
 
-const calls = {
+answer({
   async delay(rtt) {
-    line.stdin.write(`${rtt * 500}\n`);
+    line.child.stdin.write(`${rtt * 500}\n`);
     // QUIC must learn the new round trip.
     await sleep(1000);
   },
@@ -143,7 +135,7 @@ const calls = {
   },
   async settle() {
     if (redis || count <= SMALL_FLEET) return;
-    while ((await askAll("status")).filter(({ hasCopy }) => hasCopy).length > REPLICAS) await sleep(1000);
+    while ((await askAll("status")).filter(({ node }) => node.copy).length > REPLICAS) await sleep(1000);
     await sleep(SETTLE_MS);
   },
   async prepare(rooms, name) {
@@ -162,6 +154,4 @@ const calls = {
     await Promise.all(seated.splice(0).map((room) => room.leave()));
     return cost;
   },
-};
-process.on("message", async ([name, ...words]) => process.send({ value: await calls[name](...words) }));
-process.send({});
+});

@@ -1,31 +1,14 @@
-// One Colyseus process with plain rooms. matchmaking-fleet.mjs starts it with its settings as JSON, and sends it calls.
-const send = process.send.bind(process);
-// Otherwise Colyseus may take the parent for PM2.
-process.send = undefined;
-const { LobbyRoom, matchMaker, Room, Server } = await import("@colyseus/core");
-const { WebSocketTransport } = await import("@colyseus/ws-transport");
-const { at, count, port, store } = JSON.parse(process.argv[2]);
+// One Colyseus process with plain rooms, which matchmaking-fleet.mjs starts.
+import "../../cluster-tests/rig/answer.mjs";
 
-/** Longer timeouts, so that a busy machine causes no elections. Heartbeats, probes and leases are as by default. */
-const CONFIG = `[transport]
-idle_timeout = "9s"
-[cluster]
-election_timeout_min = "2s"
-election_timeout_max = "4s"
-session_timeout = "5s"`;
+// Otherwise Colyseus may take the parent for PM2. The module above has kept the function.
+process.send = undefined;
+const { newServer, place, serve } = await import("../../cluster-tests/games/colyseus/server.mjs");
+const { LobbyRoom, matchMaker, Room } = await import("@colyseus/core");
+const { at, count } = place;
+
 /** The ticks of rooms would drown what is measured. */
 const PATCH_RATE = 3_600_000;
-
-async function openStore({ redis, module, listen, advertise }) {
-  if (redis) {
-    const { RedisPresence } = await import("@colyseus/redis-presence");
-    const { RedisDriver } = await import("@colyseus/redis-driver");
-    return { presence: new RedisPresence(redis), driver: new RedisDriver(redis) };
-  }
-  const { ClusterDriver, ClusterPresence, Node } = await import(module);
-  const presence = new ClusterPresence({ cluster: "matchmaking", listen, advertise, config: CONFIG });
-  return { presence, driver: new ClusterDriver(presence), node: new Node(presence) };
-}
 
 class Table extends Room {
   maxClients = 1000;
@@ -52,25 +35,22 @@ class Lobby extends LobbyRoom {
   }
 }
 
-const { presence, driver, node } = await openStore(store);
-const transport = new WebSocketTransport({ pingInterval: 0 });
-const server = new Server({ greet: false, transport, presence, driver, publicAddress: `127.0.0.1:${port}` });
+const server = await newServer({ isPublic: true, transport: { pingInterval: 0 } });
 server.define("table", Table).filterBy(["map"]);
 server.define("match", Match).filterBy(["map"]);
 server.define("listed", Table).filterBy(["map"]).enableRealtimeListing();
 server.define("lobby", Lobby);
-await server.listen(port, "127.0.0.1");
 
 /** The listings of this process that have no room. */
 const listed = [];
 
-const calls = {
-  status: async () => ({ hasCopy: node?.hasCopy, entries: (await node?.status())?.raft.applied ?? 0 }),
+await serve(server, {
   async open() {
     for (const name of ["table", "listed"]) await matchMaker.handleCreateRoom(name, { map: `m${at}`, stays: true });
   },
   /** Lists this process' share of so many further rooms, which no search finds. */
   async list(total) {
+    const { driver } = matchMaker;
     const writes = listed.splice(Math.ceil(total / count)).map((roomId) => driver.remove(roomId));
     while (listed.length < total / count) {
       const roomId = `r${at}-${listed.length}`;
@@ -80,7 +60,4 @@ const calls = {
     }
     await Promise.all(writes);
   },
-};
-process.on("message", async ([name, ...words]) => send({ value: await calls[name](...words) }));
-process.on("disconnect", () => process.exit());
-send({});
+});

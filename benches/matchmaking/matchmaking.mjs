@@ -1,12 +1,10 @@
 // What matchmaking costs a Colyseus fleet with quorate, beside RedisPresence with RedisDriver. benches/README.md has the method.
 // Usage: node matchmaking.mjs [--processes 3,12] [--rtt 1,20] [--rounds 3] [--only REGEX] [--seconds 2.4] [--before FOLDER]
-import { execFileSync, spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
+import { median } from "../../cluster-tests/rig/figures.mjs";
+import { exitOnSignals, folder, run, Script } from "../../cluster-tests/rig/launch.mjs";
 
 const DEFAULTS = { processes: "3,12", rtt: "1,20", rounds: "3", only: "", seconds: "2.4", before: "" };
 const options = Object.entries(DEFAULTS).map(([name, text]) => [name, { type: "string", default: text }]);
@@ -32,32 +30,19 @@ const OPERATIONS = [
 ].filter(({ label }) => new RegExp(given.only).test(label));
 
 const numbers = (text) => text.split(",").map(Number);
-const quantile = (all, share) => all.toSorted((a, b) => a - b)[Math.round((all.length - 1) * share)];
-const median = (all) => (quantile(all, 0.499) + quantile(all, 0.501)) / 2;
 
-const folder = mkdtempSync(join(tmpdir(), "quorate-matchmaking-"));
-const running = new Set();
-process.on("exit", () => {
-  for (const child of running) child.kill();
-  rmSync(folder, { recursive: true, force: true, maxRetries: 10 });
-});
-for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(2));
-const wire = join(folder, "wire");
-execFileSync("cc", ["-O2", "-o", wire, join(import.meta.dirname, "wire.c")]);
+exitOnSignals();
+const wire = join(folder(), "wire");
+await run(["cc", "-O2", "-o", wire, join(import.meta.dirname, "wire.c")]);
 
-/** Starts a fleet and its players in a network namespace of their own. */
+/** Starts a fleet and its players in a private network. */
 async function startFleet(side, count) {
-  const settings = JSON.stringify({ side, count, wire, folder, before: given.before });
-  const inside = ["sh", "-c", 'ip link set lo mtu 1500 up && exec "$@"', "-", process.execPath];
-  const words = ["--map-root-user", "--net", ...inside, join(import.meta.dirname, "matchmaking-fleet.mjs"), settings];
-  const child = spawn("unshare", words, { stdio: ["ignore", "inherit", "inherit", "ipc"] });
-  running.add(child.on("exit", () => running.delete(child) && process.exit(1)));
-  const answer = async () => (await once(child, "message"))[0].value;
-  await answer();
-  return {
-    ask: (...call) => (child.send(call), answer()),
-    stop: () => (running.delete(child), child.disconnect(), once(child, "exit")),
-  };
+  const node = [join(import.meta.dirname, "../../cluster-tests/rig/network"), "enter", process.execPath];
+  const settings = { side, count, wire, before: given.before };
+  const options = { node, env: { TMPDIR: folder() }, showsErrors: true };
+  const fleet = new Script(new URL("matchmaking-fleet.mjs", import.meta.url), settings, options);
+  await fleet.ready;
+  return fleet;
 }
 
 /** Lets the fleets take turns at some operations. Returns each fleet's idle costs, and its costs for each operation. */
@@ -110,7 +95,7 @@ async function measure(count) {
   const idleMs = SIDES.map(() => []);
   for (let round = 0; round < given.rounds; round++)
     for (const [turn, { ms, seconds }] of (await askAll("rest", IDLE_MS)).entries()) idleMs[turn].push(ms / seconds);
-  await Promise.all(fleets.map((fleet) => fleet.stop()));
+  await Promise.all(fleets.map((fleet) => fleet.kill()));
   print(count, rows, idleMs.map(median));
 }
 

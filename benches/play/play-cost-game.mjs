@@ -1,12 +1,11 @@
 // A game process for play-cost.mjs, with plain Colyseus or with the README's lines.
 import { readFileSync } from "node:fs";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { Room, Server, matchMaker } from "@colyseus/core";
-import { ArraySchema, Encoder, MapSchema, Schema, type } from "@colyseus/schema";
-import { WebSocketTransport } from "@colyseus/ws-transport";
-import { services } from "../../cluster-tests/games/colyseus/services.mjs";
+import { Room, matchMaker } from "@colyseus/core";
+import { ArraySchema, Encoder, MapSchema } from "@colyseus/schema";
+import { typed } from "../../cluster-tests/games/colyseus/rooms/typed.mjs";
+import { load, newServer, place, serve } from "../../cluster-tests/games/colyseus/server.mjs";
 
-const place = JSON.parse(process.argv[2]);
 const ENTITIES = 200;
 const TICK_MS = 50;
 const TURN_LIMIT_MS = 600_000;
@@ -15,11 +14,6 @@ const WARM_UP_TICKS = 300;
 const CROWD = 5_000;
 Encoder.BUFFER_SIZE = 64 * (place.game === "Crowd" ? CROWD : ENTITIES);
 
-function typed(fields) {
-  class Typed extends Schema {}
-  for (const [name, kind] of Object.entries(fields)) type(kind)(Typed.prototype, name);
-  return Typed;
-}
 const Entity = typed({ x: "float32", y: "float32", angle: "float32", health: "uint8" });
 const World = typed({ players: { map: Entity }, entities: { map: Entity }, bullets: { map: Entity } });
 const Card = typed({ rank: "uint8", suit: "uint8", place: "uint8" });
@@ -166,13 +160,11 @@ class Table extends Room {
   }
 }
 
-const moving = place.cluster && (await import(`${process.env.QUORATE_TEST_PACKAGE}/colyseus`));
-const { presence, driver } = await services(place);
-const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver });
+const moving = place.cluster && (await load("quorate/colyseus"));
+const server = await newServer();
 const Game = { Arena, Calls, Crowd, Shooter, Table }[place.game];
 server.define(place.game, moving ? moving.movable(Game, { saveEveryMs: 1_000, ...place.options }) : Game);
 moving?.attach(server, process.env.FLY_MACHINE_ID ? { flyReplay: true } : {});
-await server.listen(place.port, place.ip);
 
 /** Returns the CPU time of this thread in microseconds. */
 function threadTime() {
@@ -183,7 +175,7 @@ function threadTime() {
 
 const roomIds = [];
 const tickDelays = [];
-const methods = {
+await serve(server, {
   /** Spreads the creations over a second. At even gaps, the rooms' timers would share a few wakeups, unlike in real games. */
   async open(count) {
     for (const begin = performance.now(); roomIds.length < count; ) {
@@ -221,8 +213,4 @@ const methods = {
     await (method === "save" ? moving.save(room) : room[method](count));
     return (threadTime() - begin) / count;
   },
-  status: () => presence.handle.status(),
-};
-process.on("message", async ({ id, method, args }) => process.send({ id, result: await methods[method](...args) }));
-process.on("disconnect", () => process.exit(1));
-process.send({ ready: `ws://${place.ip}:${server.transport.server.address().port}`, processId: matchMaker.processId });
+});

@@ -8,15 +8,16 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { loadavg, tmpdir } from "node:os";
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
+import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import WebSocket from "ws";
+import { startGame } from "../../cluster-tests/games/colyseus/processes.mjs";
 import { Bucket } from "../../cluster-tests/rig/bucket.mjs";
-import { finish, step, until } from "../../cluster-tests/rig/steps.mjs";
-import { start } from "../../cluster-tests/games/colyseus/processes.mjs";
-import { startServer, startRedis } from "../../cluster-tests/rig/launch.mjs";
+import { median, quantile, range, sum } from "../../cluster-tests/rig/figures.mjs";
+import { folder, newFolder, startRedis, startServer } from "../../cluster-tests/rig/launch.mjs";
 import { BRIDGE_IP, Network } from "../../cluster-tests/rig/machines.mjs";
+import { finish, step, until } from "../../cluster-tests/rig/steps.mjs";
 
 /**
  * `everyMs` is the time between two inputs of a player, and `answered` the share of inputs that get an answer. In `visits`,
@@ -86,10 +87,6 @@ const LEAVE_ROOM = 12;
 const ROOM_DATA = 13;
 const INPUT = [ROOM_DATA, 0xa5, ...Buffer.from("input"), 0x93];
 
-const range = (length) => Array.from({ length }, (_, at) => at);
-const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
-const median = (numbers) => numbers.toSorted((a, b) => a - b)[numbers.length >> 1];
-const percentile99 = (numbers) => numbers.toSorted((a, b) => a - b)[Math.floor(0.99 * numbers.length)] ?? 0;
 const proc = (path) => readFileSync(`/proc/${path}`, "utf8");
 const cpuMsOf = (pid) => CLOCK_TICK_MS * sum(proc(`${pid}/stat`).split(") ")[1].split(" ").slice(11, 13).map(Number));
 const mibOf = (pid) => /VmRSS:\s+(\d+)/.exec(proc(`${pid}/status`))[1] / 1024;
@@ -121,7 +118,7 @@ class Players {
   }
 
   async #connect(roomId, owner, entrance) {
-    const url = `${owner.address.replace("ws", "http")}/matchmake/joinById/${roomId}`;
+    const url = `${owner.address}/matchmake/joinById/${roomId}`;
     // Each player has a connection of its own.
     const headers = { "content-type": "application/json", connection: "close" };
     const reply = await fetch(url, { method: "POST", headers, body: "{}" });
@@ -193,12 +190,9 @@ function startProxy({ enter, ip }, processes) {
     ({ address }, at) => `listen p${at}\n  bind ${ip}:${FIRST_PROXY_PORT + at}\n  server s ${new URL(address).host}`,
   );
   const timeouts = ["connect", "client", "server"].map((name) => `  timeout ${name} 10m`);
-  const file = `${folder}/haproxy-${ip}.cfg`;
+  const file = `${folder()}/haproxy-${ip}.cfg`;
   writeFileSync(file, ["global", "  maxconn 4000", "  nbthread 1", "defaults", ...timeouts, ...routes, ""].join("\n"));
-  return startServer(
-    [...enter, "haproxy", "-W", "-db", "-f", file],
-    /New worker \((\d+)\)[^]*Loading success/,
-  );
+  return startServer([...enter, "haproxy", "-W", "-db", "-f", file], /New worker \((\d+)\)[^]*Loading success/);
 }
 
 async function seat(game, processes, side) {
@@ -224,33 +218,28 @@ async function seat(game, processes, side) {
 const machinesOf = ({ isApart, size, number }) => (isApart ? machines.slice(0, size) : [machines[number]]);
 
 async function startProcesses(type, side, redis) {
-  const own = mkdtempSync(`${folder}/side-`);
+  const own = newFolder();
   const secret = randomBytes(32).toString("hex");
   const common = {
-    ...process.env,
-    QUORATE_TEST_PACKAGE: side.package ?? "quorate",
     ...(side.isApart && { QUORATE_URL: `quorate://${secret}@${machinesOf(side).map(({ ip }) => ip)}` }),
     ...(side.hasStore && { QUORATE_SECRET: secret, ...(await Bucket.start(BRIDGE_IP, 0)).env }),
   };
-  const startOn = ({ enter, ip, name }) => {
-    const place = {
-      file: "play-cost-game.mjs",
-      game: type,
-      options: side.options,
-      enter,
-      ip,
-      port: side.isApart ? GAME_PORT : 0,
-    };
-    const shared = side.hasQuorate
-      ? { cluster: { cluster: "play" } }
-      : { redis: redis && `${BRIDGE_IP}:${redis.port}` };
-    const env = { ...common, QUORATE_RENDEZVOUS: `${own}/${name}`, FLY_MACHINE_ID: side.isOnFly && ip };
-    return start({ ...place, ...shared }, { env, deadline: START_MAX_MS });
+  const place = {
+    file: `${import.meta.dirname}/play-cost-game.mjs`,
+    game: type,
+    package: side.package,
+    options: side.options,
+    port: side.isApart ? GAME_PORT : 0,
+    ...(side.hasQuorate ? { cluster: { cluster: "play" } } : { redis: redis && `${BRIDGE_IP}:${redis.port}` }),
+  };
+  const startOn = (machine) => {
+    const env = { ...common, QUORATE_RENDEZVOUS: `${own}/${machine.name}`, FLY_MACHINE_ID: side.isOnFly && machine.ip };
+    return startGame(place, { machine, env, limitMs: START_MAX_MS });
   };
   return Promise.all(range(side.size).map((at) => startOn(machinesOf(side)[side.isApart ? at : 0])));
 }
 
-const killAll = (processes) => Promise.all(processes.map((one) => (one.kill(), one.ended)));
+const killAll = (processes) => Promise.all(processes.map((one) => one.kill()));
 
 /** Returns a function whose calls resolve once it has been called `count` times. */
 function barrier(count) {
@@ -291,7 +280,7 @@ async function measure(game, side, rounds, ready) {
       const last = await count();
       await until(() => players.unanswered === 0 || players.dropped > 0);
       assert.equal(players.dropped, 0, "players were dropped");
-      const tickMs = percentile99((await askAll("tickDelays")).flat());
+      const tickMs = quantile((await askAll("tickDelays")).flat(), 0.99) ?? 0;
       const rates = Object.keys(last).map((key) => [key, (1000 * (last[key] - first[key])) / (last.at - first.at)]);
       results.push({
         ...Object.fromEntries(rates),
@@ -302,7 +291,7 @@ async function measure(game, side, rounds, ready) {
     }
     return results;
   } catch (error) {
-    console.log(side.name, error, ...processes.map((one) => one.output()));
+    console.log(side.name, error, ...processes.map((one) => one.output));
     throw error;
   } finally {
     await killAll(processes);
@@ -373,13 +362,8 @@ async function compare(game, fleet, rounds) {
 
 const [rounds, ...words] = process.argv.slice(2);
 assert.ok(process.env.QUORATE_TEST_NETWORK, "this needs a private network: use compat colyseus");
-const folder = mkdtempSync(`${tmpdir()}/quorate-play-`);
-const network = new Network(folder);
+const network = new Network(folder());
 const machines = range(MACHINES).map(() => network.add());
-process.once("exit", () => {
-  for (const { holder } of machines) holder?.kill("SIGKILL");
-  rmSync(folder, { recursive: true, force: true, maxRetries: 3 });
-});
 for (const machine of machines) {
   await machine.boot();
   // A node without a URL finds its own address by this route.
@@ -387,7 +371,6 @@ for (const machine of machines) {
 }
 if (process.env.QUORATE_TEST_BEFORE) {
   const copy = `node_modules/${BEFORE}`;
-  rmSync(copy, { recursive: true, force: true });
   cpSync(process.env.QUORATE_TEST_BEFORE, copy, { recursive: true, filter: (path) => !path.endsWith("/node_modules") });
 }
 for (const word of words.length > 0 ? words : DEFAULT_WORDS) {

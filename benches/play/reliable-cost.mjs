@@ -4,9 +4,9 @@
 import assert from "node:assert/strict";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { GAMES, printTable, Site, VARIANTS } from "../../cluster-tests/games/colyseus/crashes-site.mjs";
+import { GAMES, Site, VARIANTS } from "../../cluster-tests/games/colyseus/crashes-site.mjs";
+import { median, printTable, quantile } from "../../cluster-tests/rig/figures.mjs";
 import { finish, step } from "../../cluster-tests/rig/steps.mjs";
-import { median } from "../../cluster-tests/games/colyseus/moving-fleet.mjs";
 
 /** The rooms that play at a time, in all phases. */
 const ROOMS = { cards: 18, arena: 3 };
@@ -63,9 +63,8 @@ for (let round = 1; round <= rounds; round++) {
 printTable(
   ["machines", "game", "variant", "median ms", "95th percentile", "CPU ms a second", "requests a second"],
   rows.map(({ site, game, variant, latencies, costs }) => {
-    const percentile = latencies.sort((a, b) => a - b)[Math.floor(0.95 * latencies.length)];
     const rates = ["cpuMs", "requests"].map((key) => median(costs.map((cost) => cost[key])));
-    const figures = [median(latencies), percentile, ...rates].map((figure) => figure?.toFixed(1));
+    const figures = [median(latencies), quantile(latencies, 0.95), ...rates].map((figure) => figure?.toFixed(1));
     return [site.fleet.sides.length, game, variant, ...figures];
   }),
 );

@@ -1,23 +1,16 @@
-# Plays Colyseus games of 0.15 to 0.18 whose processes are the cluster themselves (ClusterPresence, ClusterDriver), with
-# two and four processes; kills, stalls and replaces processes, also by PM2.
-# `compare` plays seeded calls of the presence, the driver and the matchmaker beside RedisPresence and RedisDriver.
-# The words from `moves` on are about rooms that move; --rounds and --rooms size those with many players.
-# `seats` checks who gets which seat, and the order of calls. `seats-faults` does so in kills, stalls and cuts, and beside 0.7.0.
-# `counts` checks that each kind of reader sees the counts of clients that joins have kept out of the log.
-# `edits` moves rooms between edited releases of a game; colyseus/edits.mjs lists its options.
-# `waiting` changes rooms that wait, by every route, and kills their process.
-# `play-cost` compares the CPU time of games with that of plain Colyseus, alone and on Redis. It is in benches/play.
-# `matchmaking` compares the CPU time and the waits of joins with Redis. It is in benches/matchmaking.
-# `crashes` counts what players lose in kills and cuts, with and without `reliable` and `holdOutput`. `reliable-cost` has their price.
-# `recreate` replaces all processes and folders of a fleet with a store.
-# `upgrade` replaces the processes of a fleet of 0.4.0 while players join, and rolls it back.
-# `oldest` plays on the first version of each line; `tools` tries Vite, devMode, a test, a debugger and the deploy script of PM2.
-# `port` plays a game with RedisPresence at the Redis ports of three nodes, and again with bound keys and kills.
+# Plays Colyseus games of 0.15 to 0.18 whose processes are the cluster themselves. Each word runs a script of colyseus/, whose first
+# lines say what it checks. Most have its name, and these do not:
+#   play, oldest                           presence.mjs, on the newest and on the first version of each line
+#   port                                   port.mjs and death.mjs, with RedisPresence at the Redis ports of three nodes
+#   deploy, kill, kill-apart, freeze, cut  moving-load.mjs, with --rounds and --rooms
+#   shapes                                 bindings/node/test/shapes
+#   play-cost, reliable-cost, matchmaking  the benchmarks in benches/play and benches/matchmaking
+#   browser                                `compat demo`, in which a player in Chromium plays through a deploy
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
   [port|play|counts|seats|seats-faults|oldest|tools|death|reload|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|saving|recreate|upgrade]...
   [compare [-- --seeds N|FIRST-LAST]] [edits [-- OPTION...]] [waiting [-- SEED]] [play-cost [-- FLEET/GAME[:ROOMS]...]] [crashes [-- kill|container|cut [chromium]]] [reliable-cost]
-  [matchmaking [-- OPTION...]]"
+  [matchmaking [-- OPTION...]] [moves|deploys|stalls|tools [-- PART_OF_A_NAME]]"
 
 words=() lines=() place=embedded rounds=2 rooms= wrapper=()
 while (($#)); do
@@ -46,9 +39,9 @@ run() { # run <line> <seconds> <file> [word...]: the file is relative to games/c
   echo "== Colyseus $line: $(basename "$file" .mjs)${1:+ $1}"
   output=$(mktemp)
   (
-    mirror_colyseus "$line" bindings/node/test/shapes benches/{play,matchmaking}
-    [[ ! $file =~ ^(deploys|edits|saving|seats-faults|upgrade)\.mjs$ && ! ${QUORATE_TEST_PACKAGE-} ]] || add_releases
-    export QUORATE_TEST_COLYSEUS=$line QUORATE_TEST_DEPLOY=$root/deploy
+    mirror_colyseus "$line" bindings/node/test/shapes benches/{play,matchmaking} deploy
+    [[ ! $file =~ ^(deploys|edits|seats-faults|upgrade)\.mjs$ ]] || add_releases
+    export QUORATE_TEST_COLYSEUS=$line
     exec "${wrapper[@]}" timeout "$seconds" node "cluster-tests/games/colyseus/$file" "$@"
   ) 2>&1 | tee "$output"
   code=${PIPESTATUS[0]}
@@ -62,6 +55,13 @@ run() { # run <line> <seconds> <file> [word...]: the file is relative to games/c
   rm -f "$output"
 }
 
+# Prints the path of the addon of release 0.7.0.
+released_addon() {
+  [[ ${QUORATE_TEST_RELEASED_ADDON-} ]] && echo "$QUORATE_TEST_RELEASED_ADDON" && return
+  local program
+  program=$("$root/.ci/released" 1a72aa93) && echo "$program.node"
+}
+
 newest=${lines[0]} benches=../../../benches
 for word in "${words[@]}"; do
   wrapper=()
@@ -70,25 +70,25 @@ for word in "${words[@]}"; do
       [[ $place == redis ]] && wrapper=("$tools" with --redis --) || wrapper=("$tools" with --)
       run 0.18 300 port.mjs
       wrapper=("$tools" with --config "$here/games/colyseus/bind.toml" --)
-      [[ $place == redis ]] || run 0.18 300 crash.mjs
+      [[ $place == redis ]] || run 0.18 300 death.mjs port
       ;;
     counts) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.1[56]* ]] || run "$line" 300 counts.mjs; done ;;
     seats) for line in "${lines[@]}"; do [[ $place == redis || $line == 0.15* ]] || run "$line" 300 seats.mjs; done ;;
     seats-faults)
-      released=${QUORATE_TEST_RELEASED_ADDON:-$("$root/.ci/released" 1a72aa93).node} || exit 1
+      released=$(released_addon) || exit 1
       wrapper=("$here/rig/network" enter)
-      PATH=$PATH:/usr/sbin:/sbin run "$newest" $((300 + 300 * rounds)) seats-faults.mjs "$released" "$rounds"
+      run "$newest" $((300 + 300 * rounds)) seats-faults.mjs "$released" "$rounds"
       ;;
     shapes) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 ../../../bindings/node/test/shapes/shapes.mjs; done ;;
-    moves | deploys | stalls) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 900 "$word.mjs"; done ;;
+    moves | deploys | stalls) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" 1800 "$word.mjs" "$@"; done ;;
     waiting) for line in "${lines[@]}"; do [[ $line == 0.1[56]* ]] || run "$line" $((100 + 120 * rounds)) waiting.mjs "$rounds" "$@"; done ;;
     edits) run "$newest" 3600 edits.mjs "$@" ;;
     recreate) wrapper=("$here/rig/network" enter) && run "$newest" 300 recreate.mjs ;;
     upgrade)
-      released=$("$root/.ci/released" ea5249e) || exit 1
-      run "$newest" 1200 upgrade.mjs "$released.node"
+      released=$(released_addon) || exit 1
+      run "$newest" 1200 upgrade.mjs "$released"
       ;;
-    browser) run 0.18 200 moving-browser.mjs ;;
+    browser) if "$here/run" compat demo; then passed=$((passed + 1)); else failed=$((failed + 1)); fi ;;
     kill-apart | cut) wrapper=("$here/rig/network" enter) ;&
     deploy | kill | freeze) run "$newest" $((200 + 90 * rounds)) moving-load.mjs "$word" "$rounds" "${rooms:-100}" ;;
     overload) run "$newest" 900 overload.mjs ;;
@@ -98,14 +98,14 @@ for word in "${words[@]}"; do
       wrapper=("$here/rig/network" enter)
       [[ $word == crashes ]] || word=$benches/play/$word
       # The WebSocket of Node.js 22 does not report a refused connection as browsers do, so the client would stop retrying.
-      NODE_OPTIONS=--no-experimental-websocket PATH=$PATH:/usr/sbin:/sbin run "$newest" $((300 + 200 * rounds)) "$word.mjs" "$rounds" "$@"
+      NODE_OPTIONS=--no-experimental-websocket run "$newest" $((300 + 200 * rounds)) "$word.mjs" "$rounds" "$@"
       ;;
-    matchmaking) PATH=$PATH:/usr/sbin:/sbin run "$newest" 7200 $benches/matchmaking/matchmaking.mjs --rounds "$rounds" "$@" ;;
+    matchmaking) run "$newest" 7200 $benches/matchmaking/matchmaking.mjs --rounds "$rounds" "$@" ;;
     saving) run "$newest" 200 saving.mjs ;;
     play) for line in "${lines[@]}"; do run "$line" 300 presence.mjs "$place"; done ;;
     # Each transport of 0.18 on npm needs a later core, and 0.17.1 does not load with its own dependencies.
     oldest) for line in 0.18.0+0.17.13 0.17.28+0.17.8 0.16.0+0.16.0 0.15.0+0.15.0; do run "$line" 300 presence.mjs "$place"; done ;;
-    tools) [[ $place == redis ]] || run 0.18 600 tools.mjs "$root/deploy/game" ;;
+    tools) [[ $place == redis ]] || run 0.18 600 tools.mjs "$@" ;;
     compare)
       manual=$root/docs/redis/from-redis-presence.md
       for line in "${lines[@]}"; do

@@ -1,32 +1,34 @@
 // Joins keep their counts of clients out of the log, and the first reader of each kind still sees them: `node counts.mjs`.
 // Each reader gets a new fleet, because the owners write at once for a while after a read.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { RedisDriver } from "@colyseus/redis-driver";
+import { freePort, startNode } from "../../rig/launch.mjs";
 import { finish, step, until } from "../../rig/steps.mjs";
-import { fragile, heard, quiet, start } from "./processes.mjs";
-import { freePort } from "../../rig/launch.mjs";
-import { embedded, redisServer } from "./services.mjs";
+import { fragile, heard, quiet } from "./players.mjs";
+import { embedded, redisServer, startGame } from "./processes.mjs";
 
 /** Each returns the listing of the only room, which has so many `clients`. */
 const readers = {
   query: async ({ side }) => (await side.ask("query", { name: "game" }))[0],
-  getRoomById: ({ side, roomId }) => side.ask("matchMaker", "getRoomById", [roomId]),
-  findOneRoomAvailable: ({ side }) => side.ask("matchMaker", "findOneRoomAvailable", ["game", {}]),
+  getRoomById: ({ side, roomId }) => side.ask("matchMaker", "getRoomById", roomId),
+  findOneRoomAvailable: ({ side }) => side.ask("matchMaker", "findOneRoomAvailable", "game", {}),
   "a function around findOne": ({ side }) => side.ask("joinThroughWrapper"),
   "a lobby": async ({ side }) =>
     (await heard(fragile(quiet(await side.client.joinOrCreate("lobby"))), "rooms")).find(({ name }) => name === "game"),
   async "a join that filters by clients"({ side, clients }) {
     await side.ask("configure", "filterBy", ["clients"]);
-    return { ...(await side.ask("matchMaker", "join", ["game", { clients }])), clients };
+    return { ...(await side.ask("matchMaker", "join", "game", { clients })), clients };
   },
   async "a join that sorts by clients"({ side, clients }) {
     // By the count in the log, this room would be the fuller one.
-    await side.ask("driver", "persist", [
-      { clients: clients - 0.5, name: "game", roomId: "decoy", processId: side.processId },
-    ]);
+    await side.ask("driver", "persist", {
+      clients: clients - 0.5,
+      name: "game",
+      roomId: "decoy",
+      processId: side.processId,
+    });
     await side.ask("configure", "sortBy", { clients: -1 });
-    return { ...(await side.ask("matchMaker", "join", ["game", {}])), clients };
+    return { ...(await side.ask("matchMaker", "join", "game", {})), clients };
   },
   async "RedisDriver at the port"({ port }) {
     const driver = new RedisDriver({ host: "127.0.0.1", port });
@@ -34,15 +36,13 @@ const readers = {
   },
   async "a Redis that is written back to"({ place }) {
     const redis = await redisServer();
-    const url = `redis://${redis.address}`;
-    const options = ["--rendezvous", place.cluster.cluster, "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"];
-    const bridge = spawn(process.env.QUORATE_BIN, ["follow", url, "--write-back", ...options], { stdio: "ignore" });
-    process.once("exit", () => bridge.kill("SIGKILL"));
+    const url = `redis://${redis.place().redis}`;
+    const bridge = await startNode(["follow", url, "--write-back", "--rendezvous", place.cluster.cluster]);
     const driver = new RedisDriver(url);
     try {
       return await until(() => driver.findOne({ name: "game" }));
     } finally {
-      bridge.kill("SIGKILL");
+      bridge.kill();
       await driver.shutdown();
       await redis.close();
     }
@@ -52,10 +52,10 @@ const readers = {
 for (const [name, read] of Object.entries(readers)) {
   const place = embedded().place();
   const port = await freePort();
-  const owner = await start(place);
-  const side = await start({ cluster: { ...place.cluster, redis: `127.0.0.1:${port}` } });
+  const owner = await startGame(place);
+  const side = await startGame({ cluster: { ...place.cluster, redis: `127.0.0.1:${port}` } });
   await step(`${name} sees a count that was not in the log`, async () => {
-    const { roomId } = await owner.ask("createHere", "game", {});
+    const { roomId } = await owner.ask("create", "game", {});
     const join = async (joining) => fragile(quiet(await joining));
     await join(side.client.joinById(roomId));
     await join(side.client.join("game"));
@@ -72,8 +72,8 @@ for (const [name, read] of Object.entries(readers)) {
 
 await step("a subscription does not overtake a write", async () => {
   const place = embedded().place();
-  await start(place);
-  const side = await start(place);
+  await startGame(place);
+  const side = await startGame(place);
   // A message waits at most a second for a write, which a loaded machine may exceed now and then.
   let inOrder = 0;
   await until(async () => (inOrder = (await side.ask("overtakesWrite")) ? 0 : inOrder + 1) === 10);

@@ -1,14 +1,14 @@
 // What `crashes.mjs` and its benchmark play on: machines with one game process each, a bucket, and distant players.
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { Client } from "@colyseus/sdk";
 import { reliable } from "quorate/client";
 import { Bucket } from "../../rig/bucket.mjs";
-import { Players } from "./crashes-players.mjs";
-import { until } from "../../rig/steps.mjs";
 import { folder } from "../../rig/launch.mjs";
 import { BRIDGE_IP, Network } from "../../rig/machines.mjs";
+import { until } from "../../rig/steps.mjs";
+import { Players } from "./crashes-players.mjs";
 import { Fleet } from "./moving-fleet.mjs";
+import { Client } from "./players.mjs";
 
 export const GAMES = ["cards", "arena"];
 /** The stock client, `reliable`, and `reliable` in a room with `holdOutput`. */
@@ -19,13 +19,8 @@ const LOOK_MS = 500;
 
 export const network = new Network(folder());
 
-/** Prints a Markdown table. @param {string[]} header @param {unknown[][]} rows */
-export function printTable(header, rows) {
-  for (const cells of [header, header.map(() => "---"), ...rows]) console.log(`| ${cells.join(" | ")} |`);
-}
-
 export class Site {
-  fleet = Object.assign(new Fleet(), { roundTripMs: ROUND_TRIP_MS });
+  fleet = new Fleet({ file: "rooms/crashes.mjs", variants: VARIANTS });
   #env;
 
   /** @param {number} size the number of machines */
@@ -37,7 +32,8 @@ export class Site {
     const url = `quorate://${secret}@${machines.map(({ ip }) => ip)}`;
     site.bucket = await Bucket.start(BRIDGE_IP, BUCKET_REQUEST_MS);
     site.#env = { ...site.bucket.env, ...(size > 1 ? { QUORATE_URL: url } : { QUORATE_SECRET: secret }) };
-    site.address = await site.fleet.listen();
+    site.fleet.balancer.roundTripMs = ROUND_TRIP_MS;
+    site.address = await site.fleet.balancer.listen();
     site.players = new Players(new Client(site.address), reliable);
     await Promise.all(machines.map((machine) => site.run(machine)));
     await site.whole();
@@ -48,12 +44,8 @@ export class Site {
   async run(machine) {
     // A node without a URL finds its own address by this route.
     await machine.run(`ip route replace default via ${BRIDGE_IP}`);
-    const { PATH, NAPI_RS_NATIVE_LIBRARY_PATH } = process.env;
-    const { enter, ip, temporary } = machine;
-    const env = { PATH, NAPI_RS_NATIVE_LIBRARY_PATH, TMPDIR: temporary, ...this.#env };
-    env.NODE_COMPILE_CACHE = join(folder(), "compiled");
-    const place = { file: "rooms/crashes.mjs", enter, ip, variants: VARIANTS };
-    Object.assign(await this.fleet.add(place, { env, deadline: 90_000 }), { machine });
+    const env = { ...this.#env, NODE_COMPILE_CACHE: join(folder(), "compiled") };
+    await this.fleet.add({}, { machine, env, isBare: true, limitMs: 90_000 });
   }
 
   whole() {

@@ -4,8 +4,9 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { GAMES, network, printTable, Site, VARIANTS } from "./crashes-site.mjs";
+import { printTable } from "../../rig/figures.mjs";
 import { finish, step, until } from "../../rig/steps.mjs";
+import { GAMES, network, Site, VARIANTS } from "./crashes-site.mjs";
 import { complaints } from "./moving-fleet.mjs";
 
 const HARMS = {
@@ -28,11 +29,6 @@ const ROUND_MAX_MS = 400_000;
 /** Returns a time up to `maxMs`. The golden ratio spreads those of any number of rounds evenly. */
 const spread = (round, maxMs) => maxMs * ((round * 0.618) % 1);
 
-async function kill(victim) {
-  victim.kill();
-  await victim.ended;
-}
-
 async function restart(machine, round) {
   const reboots = round % 3 === 0;
   if (reboots) await machine.unplug();
@@ -44,13 +40,13 @@ async function restart(machine, round) {
 /** Each fault resolves to the results of its matches. */
 const FAULTS = {
   async kill(victim, round) {
-    await kill(victim);
+    await victim.kill();
     const [matches] = await Promise.all([site.players.finish(true), restart(victim.machine, round)]);
     return matches;
   },
   async container(victim) {
     await sleep(STORE_LOSS_MS);
-    await kill(victim);
+    await victim.kill();
     await victim.machine.unplug();
     const machine = network.add();
     await machine.boot();
@@ -71,7 +67,7 @@ const FAULTS = {
 async function playInChromium() {
   const { browser, page } = await (await import("../../rig/browser.mjs")).launch();
   page.on("pageerror", (error) => complaints.push(error.message));
-  await page.goto(site.address.replace("ws:", "http:"));
+  await page.goto(site.address);
   for (const file of ["@colyseus/sdk/dist/colyseus.js", "quorate/client.js"])
     await page.addScriptTag({ path: `node_modules/${file}` });
   const players = await page.evaluateHandle(
@@ -79,7 +75,7 @@ async function playInChromium() {
       const { Players } = await import(url);
       return new Players(new window.Colyseus.Client(address), window.quorateClient.reliable);
     },
-    `data:text/javascript;base64,${readFileSync("crashes-players.mjs", "base64")}`,
+    `data:text/javascript;base64,${readFileSync(new URL("crashes-players.mjs", import.meta.url), "base64")}`,
     site.address,
   );
   for (const method of ["join", "warmUp", "finish"])
@@ -116,7 +112,7 @@ async function play(round) {
       ? `${game}, ${variant}: ${harms.map((key) => `${counts[key]} ${HARMS[key]}`)}\n${story}`
       : [];
   });
-  const log = site.fleet.output().split("\n");
+  const log = site.fleet.output.split("\n");
   const news = log.filter((line) => !oldLines.has(line));
   oldLines = new Set(log);
   assert.ok(failures.length === 0, [...failures, ...news].join("\n"));
@@ -137,7 +133,7 @@ const total = (key, matches) => matches.reduce((sum, { counts }) => sum + counts
 for (let round = 1; round <= Number(rounds); round++) await step(`${fault} ${round}`, () => play(round), ROUND_MAX_MS);
 await step("the faults have cost stock clients some inputs", async () => assert.ok(total("lost", results) > 0));
 await browser?.close();
-if (process.env.QUORATE_TEST_OUTPUT) console.log(site.fleet.output());
+if (process.env.QUORATE_TEST_OUTPUT) console.log(site.fleet.output);
 const rowOf = (game, variant) => {
   const matches = results.filter((match) => match.game === game && match.variant === variant);
   return [game, variant, ...Object.keys(COLUMNS).map((key) => total(key, matches))];

@@ -3,67 +3,30 @@
 // Invariant: each case has a fleet of its own.
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
-import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
-import { Client } from "@colyseus/sdk";
-import { finish, step, until, within } from "../../rig/steps.mjs";
-import { FORWARDING, Fleet, MIN_UPTIME_MS, Player, complaints } from "./moving-fleet.mjs";
+import { finish, until } from "../../rig/steps.mjs";
+import { FORWARDING, end, isListed, play as playOn } from "./moving-fleet.mjs";
+import { Client, mature } from "./players.mjs";
 
-const PATIENCE_MS = 90_000;
 const RELEASED = { package: "quorate-released" };
-const RELEASE_0_4 = { package: "quorate-0.4.0" };
-const RELEASE_0_5 = { package: "quorate-0.5.0" };
-const RELEASE_0_6 = { package: "quorate-0.6.0" };
-const RELEASE_0_7 = { package: "quorate-0.7.0" };
-const rooms = [];
+const [RELEASE_0_4, ...LATER_RELEASES] = ["0.4.0", "0.5.0", "0.6.0", "0.7.0"].map((version) => ({
+  package: `quorate-${version}`,
+}));
 
-async function play(name, count, place, check) {
-  if (!name.includes(process.argv[2] ?? "")) return;
-  let fleet;
-  const run = async () => {
-    fleet = await Fleet.start(count, { file: "rooms/cards.mjs", ...place });
-    await check(fleet, ...fleet.sides);
-    assert.deepEqual(complaints.splice(0), []);
-  };
-  await step(
-    name,
-    () => within(PATIENCE_MS, run()).catch((error) => Promise.reject(new Error(`${error.stack}\n${fleet?.output()}`))),
-    2 * PATIENCE_MS,
-  );
-  for (const room of rooms.splice(0)) Object.assign(room.reconnection, { enabled: false, maxRetries: 0 });
-  await fleet?.close();
-}
+const play = (name, count, place, check) => playOn(name, count, { file: "rooms/cards.mjs", ...place }, check);
 
-const join = async (address, roomId) => watch(await new Client(address).joinById(roomId));
-
-function watch(room) {
-  Object.assign(room, { drops: 0, returns: 0, answers: [] });
-  room.onDrop(() => room.drops++);
-  room.onReconnect(() => room.returns++);
-  room.onLeave((code) => (room.left = code));
+function watch(fleet, room) {
+  room.answers = [];
   room.onMessage("turned", (answer) => room.answers.push(answer));
-  rooms.push(room);
-  return room;
+  return fleet.watch(room);
 }
 
-const enter = async (fleet, side, name) => join(fleet.address, (await side.ask("create", name)).roomId);
-/** The client tells nobody from when it would reconnect. */
-const mature = () => sleep(MIN_UPTIME_MS + 500);
+const join = async (fleet, roomId, address = fleet.address) => watch(fleet, await new Client(address).joinById(roomId));
+const enter = async (fleet, side, name) => join(fleet, (await side.ask("create", name)).roomId);
 
 function turn(room) {
   room.send("turn");
   return until(() => room.answers.pop());
-}
-
-async function add(fleet, place) {
-  const side = await fleet.add(place);
-  await fleet.whole();
-  return side;
-}
-
-async function end(side) {
-  side.signal("SIGTERM");
-  assert.equal((await side.ended).code, 0);
 }
 
 await play(
@@ -78,9 +41,9 @@ await play(
       JSON.parse(JSON.stringify(state, (key, value) => (hidden.includes(key) ? undefined : value)));
     for (let card = 2; card < 8; ) {
       const [owner] = fleet.sides;
-      const { pid } = await add(fleet, { isNext: true });
+      const { pid } = await fleet.grow({ isNext: true });
       await end(owner);
-      if (players.length === 1) players.push(await join(fleet.address, old.roomId));
+      if (players.length === 1) players.push(await join(fleet, old.roomId));
       for (let round = 0; round < 3; round++) {
         const answer = await turn(old);
         assert.deepEqual([answer.pid, answer.card], [pid, card++]);
@@ -97,22 +60,22 @@ await play("a game's own signal handler waits for the moves, and then exits", 1,
   const player = await enter(fleet, old, "cards");
   const codes = [];
   player.onDrop((code) => codes.push(code));
-  const [next] = await Promise.all([add(fleet, {}), mature(), old.ask("handleSignal")]);
-  old.signal("SIGTERM");
-  assert.equal((await old.ended).code, 7);
+  const [next] = await Promise.all([fleet.grow({}), mature(player), old.ask("handleSignal")]);
+  old.kill("SIGTERM");
+  assert.equal(await old.ended, 7);
   assert.deepEqual([(await turn(player)).pid, codes], [next.pid, [4010]]);
 });
 
 await play("the only process of a deploy creates its rooms itself", 1, {}, async (fleet, old) => {
-  const create = async (side) => (await side.ask("match", "createRoom", "cards", {})).processId;
+  const create = async (side) => (await side.ask("matchMaker", "createRoom", "cards", {})).processId;
   await create(old);
-  const next = await add(fleet, { isNext: true });
-  const again = await fleet.add({}, { env: { ...process.env, QUORATE_DEPLOYMENT: "second" } });
+  const next = await fleet.grow({ isNext: true });
+  const again = await fleet.add({}, { env: { QUORATE_DEPLOYMENT: "second" } });
   await fleet.whole();
   for (const side of [old, next, again])
     for (let count = 0; count < 3; count++) assert.equal(await create(side), side.processId);
   await end(next);
-  const twin = await add(fleet, {});
+  const twin = await fleet.grow({});
   await until(async () => (await create(old)) === twin.processId);
 });
 
@@ -122,9 +85,9 @@ await play(
   { attach: { drainSeconds: 7 } },
   async (fleet, old) => {
     const players = [await enter(fleet, old, "stuck"), await enter(fleet, old, "cards")];
-    const [next] = await Promise.all([add(fleet, { refuses: true }), mature()]);
+    const [next] = await Promise.all([fleet.grow({ refuses: true }), mature(players[1])]);
     const ended = end(old);
-    await until(() => /Cards\) cannot move: no database/.test(old.output()));
+    await until(() => /Cards\) cannot move: no database/.test(old.output));
     for (const player of players) assert.equal((await turn(player)).pid, old.pid);
     await ended;
     await until(() => players.every(({ left }) => left));
@@ -141,7 +104,7 @@ await play(
       "leave cards": "1",
       "dispose cards": "1",
     });
-    assert.deepEqual([await next.ask("rooms"), old.output().match(/this\.engine is a WeakMap/g).length], [[], 1]);
+    assert.deepEqual([await next.ask("query"), old.output.match(/this\.engine is a WeakMap/g).length], [[], 1]);
   },
 );
 
@@ -150,9 +113,9 @@ await play(
   3,
   { attach: { drainSeconds: 60 }, isStandalone: true },
   async (fleet) => {
-    const owner = await add(fleet, { isStandalone: false });
-    const [player, victim] = [await enter(fleet, owner, "cards"), await add(fleet, { isStandalone: false })];
-    await add(fleet, { isStandalone: false, isBreaking: true });
+    const owner = await fleet.grow({ isStandalone: false });
+    const [player, victim] = [await enter(fleet, owner, "cards"), await fleet.grow({ isStandalone: false })];
+    await fleet.grow({ isStandalone: false, isBreaking: true });
     await victim.ask("dieAt", "claim");
     const ended = end(owner);
     await victim.ended;
@@ -165,7 +128,7 @@ await play(
 );
 
 const LONG_DRAIN = { attach: { drainSeconds: 60 } };
-const isUnlisted = async (observer, side) => !(side.processId in (await observer.ask("hash", "colyseus:processes")));
+const isUnlisted = async (observer, side) => !(await isListed(observer, side));
 
 /** Plays through several attempts to move the room, and checks that it has stayed. */
 async function playsIn(side, player) {
@@ -178,14 +141,14 @@ async function playsIn(side, player) {
 
 await play("a room goes on while its only successor hangs, and then moves", 1, LONG_DRAIN, async (fleet, old) => {
   const player = await enter(fleet, old, "cards");
-  const [next] = await Promise.all([add(fleet, { hangTimeoutMs: 2_000 }), mature()]);
+  const [next] = await Promise.all([fleet.grow({ hangTimeoutMs: 2_000 }), mature(player)]);
   const alarm = `${fleet.folder}/alarm`;
   next.ask("hangUntil", alarm).catch(() => {});
   await until(() => isUnlisted(old, next));
-  old.signal("SIGTERM");
+  old.kill("SIGTERM");
   await playsIn(old, player);
   writeFileSync(alarm, "");
-  assert.equal((await old.ended).code, 0);
+  assert.equal(await old.ended, 0);
   assert.equal((await turn(player)).pid, next.pid);
 });
 
@@ -195,7 +158,7 @@ await play(
   { attach: { drainSeconds: 6 } },
   async (fleet, old) => {
     const player = await enter(fleet, old, "cards");
-    const [next] = await Promise.all([add(fleet, { hangTimeoutMs: 2_000 }), mature(), turn(player)]);
+    const [next] = await Promise.all([fleet.grow({ hangTimeoutMs: 2_000 }), mature(player), turn(player)]);
     const alarm = `${fleet.folder}/alarm`;
     next.ask("hangUntil", alarm).catch(() => {});
     await until(() => isUnlisted(old, next));
@@ -208,28 +171,28 @@ await play(
 
 await play("a room goes on when the only successor refuses it and dies", 1, LONG_DRAIN, async (fleet, old) => {
   const player = await enter(fleet, old, "cards");
-  const [bad] = await Promise.all([add(fleet, { refuses: true }), mature()]);
-  old.signal("SIGTERM");
-  await until(() => old.output().includes("cannot move: no database"));
+  const [bad] = await Promise.all([fleet.grow({ refuses: true }), mature(player)]);
+  old.kill("SIGTERM");
+  await until(() => old.output.includes("cannot move: no database"));
   bad.kill();
   await until(() => isUnlisted(old, bad));
   await playsIn(old, player);
   const good = await fleet.add();
-  assert.equal((await old.ended).code, 0);
+  assert.equal(await old.ended, 0);
   assert.equal((await turn(player)).pid, good.pid);
 });
 
 await play("the only successor does not hang when many slow rooms arrive", 1, LONG_DRAIN, async (fleet, old) => {
   const players = await Promise.all(Array.from({ length: 24 }, () => enter(fleet, old, "cards")));
-  const [next] = await Promise.all([add(fleet, { createMs: 200, hangTimeoutMs: 2_000 }), mature()]);
+  const [next] = await Promise.all([fleet.grow({ createMs: 200, hangTimeoutMs: 2_000 }), ...players.map(mature)]);
   await end(old);
-  assert.doesNotMatch(next.output(), /the program hangs/);
+  assert.doesNotMatch(next.output, /the program hangs/);
   for (const player of players) assert.deepEqual([(await turn(player)).pid, player.returns], [next.pid, 1]);
 });
 
 await play("a message that a player sends while it reconnects is delivered", 1, {}, async (fleet, old) => {
   const player = await enter(fleet, old, "slow");
-  const { pid } = await add(fleet);
+  const { pid } = await fleet.grow();
   const ended = end(old);
   await until(() => player.drops > 0 && player.connection.isOpen);
   const answer = await turn(player);
@@ -239,10 +202,10 @@ await play("a message that a player sends while it reconnects is delivered", 1, 
 
 await play("the last message of a player who hears late of a move is delivered", 1, {}, async (fleet, old) => {
   const player = await enter(fleet, old, "cards");
-  const { pid } = await add(fleet);
+  const { pid } = await fleet.grow();
   await old.ask("delayAtClose", player.roomId, 900);
   const ended = end(old);
-  await until(() => old.output().includes("closing late"));
+  await until(() => old.output.includes("closing late"));
   const answer = await turn(player);
   assert.deepEqual([answer.pid, answer.card], [pid, 1]);
   await ended;
@@ -254,7 +217,7 @@ await play("with a longer queue, a client that sends at 60 Hz loses no input", 1
   patient.reconnection.maxEnqueuedMessages = 600;
   // They come back when the room plays again, with more messages than it allows in a second.
   for (const player of [stock, patient]) player.reconnection.minDelay = 2_500;
-  await Promise.all([add(fleet), mature()]);
+  await Promise.all([fleet.grow(), mature(patient)]);
   const sent = [];
   const timer = setInterval(() => {
     const number = sent.push(sent.length + 1);
@@ -290,10 +253,10 @@ for (const name of ["plain", "unheld"])
     async (fleet, owner, first, second) => {
       const { roomId } = await owner.ask("create", name);
       fleet.reroute([first]);
-      const player = await join(fleet.address, roomId);
+      const player = await join(fleet, roomId);
       imitateOtherSdks(player);
       second.isDown = false;
-      first.signal("SIGTERM");
+      first.kill("SIGTERM");
       await until(() => player.returns > 0);
       await turn(player);
       owner.isDown = false;
@@ -310,14 +273,14 @@ for (const name of ["waiting", "cards"])
     2,
     FORWARDING,
     async (fleet, owner, forwarder) => {
-      const before = await join(owner.address, (await owner.ask("create", name)).roomId);
+      const before = await join(fleet, (await owner.ask("create", name)).roomId, owner.address);
       await turn(before);
       before.reconnection.enabled = false;
       before.connection.close(4010);
       fleet.reroute([forwarder]);
       // With the class of the state, a new client says `skipHandshake=1` too. It does not reconnect for 5 s.
       const reload = () => new Client(fleet.address).reconnect(before.reconnectionToken, before.state.constructor);
-      const player = watch(await until(() => reload().catch(() => undefined)));
+      const player = watch(fleet, await until(() => reload().catch(() => undefined)));
       assert.match(player.connection.url, /skipHandshake=1/);
       await turn(player);
       owner.isDown = false;
@@ -331,37 +294,37 @@ for (const name of ["waiting", "cards"])
 await play("after a crash, a room goes on whole or is given up with a warning", 3, {}, async (fleet, owner, other) => {
   const [stuck, cards] = [await enter(fleet, owner, "stuck"), await enter(fleet, owner, "cards")];
   await turn(cards);
-  await join(fleet.address, cards.roomId);
+  await join(fleet, cards.roomId);
   const away = await enter(fleet, owner, "patient");
   await turn(away);
   await away.leave(false);
-  await mature();
+  await mature(away);
   owner.kill();
   await until(() => stuck.left && cards.returns);
-  assert.match(fleet.output(), new RegExp(`${stuck.roomId} is given up: .*this.engine`));
-  assert.deepEqual([(await turn(cards)).card, await other.ask("saved", stuck.roomId)], [2, false]);
-  await other.ask("match", "remoteRoomCall", away.roomId, "giveUp", []);
+  assert.match(fleet.output, new RegExp(`${stuck.roomId} is given up: .*this.engine`));
+  assert.deepEqual([(await turn(cards)).card, await other.ask("saved", stuck.roomId)], [2, null]);
+  await other.ask("matchMaker", "remoteRoomCall", away.roomId, "giveUp", []);
   await until(async () => (await other.ask("hash", "hooks"))["given up"] === "1");
 });
 
 await play("a save that no process can read blocks no id, and expires", 1, {}, async (fleet, old) => {
   await old.ask("create", "hall");
   const { roomId } = await enter(fleet, old, "cards");
-  const next = await add(fleet, { isBreaking: true });
+  const next = await fleet.grow({ isBreaking: true });
   old.kill();
-  await until(async () => (await next.ask("rooms")).length === 0);
+  await until(async () => (await next.ask("query")).length === 0);
   await until(() => next.ask("create", "hall").catch(() => false));
-  assert.match(next.output(), /hall replaces a save/);
+  assert.match(next.output, /hall replaces a save/);
   await until(async () => !(await next.ask("saved", roomId)));
-  await until(() => next.output().includes(`${roomId} is given up: no process can read`));
+  await until(() => next.output.includes(`${roomId} is given up: no process can read`));
 });
 
 await play("a singleton that cannot move is created anew", 1, { attach: { drainSeconds: 2 } }, async (fleet, old) => {
   await old.ask("create", "only");
-  const next = await add(fleet, { isBreaking: true });
+  const next = await fleet.grow({ isBreaking: true });
   assert.equal((await next.ask("create", "only")).processId, old.processId);
   await end(old);
-  await until(async () => String((await next.ask("rooms")).map(({ processId }) => processId)) === next.processId);
+  await until(async () => String((await next.ask("query")).map(({ processId }) => processId)) === next.processId);
 });
 
 await play(
@@ -370,15 +333,14 @@ await play(
   FORWARDING,
   async (fleet, owner, ...forwarders) => {
     const { roomId } = await owner.ask("create", "plain");
-    await join(owner.address, roomId);
+    await join(fleet, roomId, owner.address);
     const direct = await owner.ask("request");
     fleet.reroute([forwarders[0]]);
-    const player = await join(fleet.address, roomId);
+    const player = await join(fleet, roomId);
     assert.deepEqual(await owner.ask("request"), direct);
     for (const [at, signal] of ["SIGTERM", "SIGKILL"].entries()) {
       (forwarders[at + 1] ?? owner).isDown = false;
-      forwarders[at].signal(signal);
-      await forwarders[at].ended;
+      await forwarders[at].kill(signal);
       await until(() => player.returns > at);
       const { card, state } = await turn(player);
       assert.equal(card, at + 1);
@@ -390,9 +352,9 @@ await play(
 
 await play("players whose socket is passed look like direct ones", 2, {}, async (fleet, owner, entrance) => {
   const { roomId } = await owner.ask("create", "plain");
-  await join(owner.address, roomId);
+  await join(fleet, roomId, owner.address);
   const direct = await owner.ask("request");
-  await join(entrance.address, roomId);
+  await join(fleet, roomId, entrance.address);
   assert.deepEqual(await owner.ask("request"), direct);
 });
 
@@ -401,16 +363,17 @@ await play(
   2,
   { attach: { moveEveryMs: 500 } },
   async (fleet, ...sides) => {
-    const { roomId } = await enter(fleet, sides[0], "cards");
+    const player = await enter(fleet, sides[0], "cards");
+    const { roomId } = player;
     const [counts, owners] = [[], []];
-    await mature();
+    await mature(player);
     await Promise.all(
       sides.map((side) =>
         until(async () => {
           const [count, seat, [row]] = await Promise.all([
-            side.ask("match", "remoteRoomCall", roomId, "count", []),
-            side.ask("match", "joinOrCreate", "cards"),
-            side.ask("rooms"),
+            side.ask("matchMaker", "remoteRoomCall", roomId, "count", []),
+            side.ask("matchMaker", "joinOrCreate", "cards"),
+            side.ask("query"),
           ]);
           assert.deepEqual([seat.roomId, row?.roomId], [roomId, roomId]);
           counts.push(count);
@@ -433,11 +396,11 @@ await play(
   async (fleet, old) => {
     const [simple, cards] = [await enter(fleet, old, "simple"), await enter(fleet, old, "cards")];
     await turn(simple);
-    const next = await add(fleet, { package: undefined, attach: { drainSeconds: 4 } });
+    const next = await fleet.grow({ package: undefined, attach: { drainSeconds: 4 } });
     await end(old);
     for (const player of [simple, cards]) assert.equal((await turn(player)).pid, next.pid);
-    assert.match(next.output(), /come from quorate 0\.3/);
-    const back = await add(fleet);
+    assert.match(next.output, /come from quorate 0\.3/);
+    const back = await fleet.grow();
     await end(next);
     const { pid, state } = await turn(simple);
     assert.deepEqual([pid, state.turn, await until(() => cards.left)], [back.pid, 3, 4001]);
@@ -449,10 +412,9 @@ await play(
   1,
   { file: "rooms/arena.mjs", ...RELEASED },
   async (fleet) => {
-    const player = await Player.enter(fleet.address, "create", "game", { name: "spy", tickMs: 40 });
-    rooms.push(player.room);
+    const player = await fleet.enter(fleet.address, "create", "game", { name: "spy", tickMs: 40 });
     const { secret } = await player.ask("truth", false);
-    await player.mature();
+    await player.mature(player);
     const current = { package: undefined };
     for (const [signal, place] of [
       ["SIGKILL", current],
@@ -463,9 +425,8 @@ await play(
       ["SIGTERM", { ...current, isAppended: true }],
     ]) {
       const [owner] = fleet.sides;
-      const { pid } = await add(fleet, place);
-      owner.signal(signal);
-      await owner.ended;
+      const { pid } = await fleet.grow(place);
+      await owner.kill(signal);
       const { tick } = (await player.ask("truth", false)).state;
       await until(() => player.room.state.tick > tick + 2);
       const truth = await player.agrees();
@@ -491,33 +452,25 @@ async function playQuest(player, side, turns) {
   await until(() => String(seen()) === String(flock.map(([steps]) => steps)));
 }
 
-for (const [release, signal, how] of [
-  [RELEASE_0_4, "SIGTERM", "deploys"],
-  [RELEASE_0_4, "SIGKILL", "crashes"],
-  [RELEASE_0_5, "SIGTERM", "deploys"],
-  [RELEASE_0_5, "SIGKILL", "crashes"],
-  [RELEASE_0_6, "SIGTERM", "deploys"],
-  [RELEASE_0_6, "SIGKILL", "crashes"],
-  [RELEASE_0_7, "SIGTERM", "deploys"],
-  [RELEASE_0_7, "SIGKILL", "crashes"],
-])
-  await play(`a room goes from ${release.package} and back to it by ${how}`, 1, release, async (fleet, first) => {
-    const player = await enter(fleet, first, "quest");
-    let turns = 0;
-    await playQuest(player, first, ++turns);
-    await mature();
-    for (const place of [{ package: undefined }, release, { package: undefined }]) {
-      const [owner] = fleet.sides;
-      const { returns } = player;
-      const next = await add(fleet, place);
-      await owner.ask("passHour", player.roomId);
-      owner.signal(signal);
-      await until(() => player.returns > returns || player.left);
-      assert.equal(player.left, undefined);
-      await owner.ended;
-      await playQuest(player, next, ++turns);
-    }
-  });
+for (const release of [RELEASE_0_4, ...LATER_RELEASES])
+  for (const [signal, how] of Object.entries({ SIGTERM: "deploys", SIGKILL: "crashes" }))
+    await play(`a room goes from ${release.package} and back to it by ${how}`, 1, release, async (fleet, first) => {
+      const player = await enter(fleet, first, "quest");
+      let turns = 0;
+      await playQuest(player, first, ++turns);
+      await mature(player);
+      for (const place of [{ package: undefined }, release, { package: undefined }]) {
+        const [owner] = fleet.sides;
+        const { returns } = player;
+        const next = await fleet.grow(place);
+        await owner.ask("passHour", player.roomId);
+        owner.kill(signal);
+        await until(() => player.returns > returns || player.left);
+        assert.equal(player.left, undefined);
+        await owner.ended;
+        await playQuest(player, next, ++turns);
+      }
+    });
 
 await play(
   "a room of release 0.4.0 stays with a warning if the game's code has changed",
@@ -530,9 +483,9 @@ await play(
     const player = await enter(fleet, old, "quest");
     await playQuest(player, old, 1);
     await old.ask("passHour", player.roomId);
-    await add(fleet, { package: undefined, quest: "./quest-edited.mjs" });
-    old.signal("SIGTERM");
-    await until(() => player.drops > 0 || /Quest\) cannot move: (?!.*in time)/.test(old.output()));
+    await fleet.grow({ package: undefined, quest: "./quest-edited.mjs" });
+    old.kill("SIGTERM");
+    await until(() => player.drops > 0 || /Quest\) cannot move: (?!.*in time)/.test(old.output));
     await playQuest(player, old, 2);
     assert.equal(player.drops, 0);
   },

@@ -9,8 +9,8 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { finish, step, within } from "../../rig/steps.mjs";
-import { fragile, quiet, start } from "./processes.mjs";
-import { talk } from "./players.mjs";
+import { fragile, quiet, talk } from "./players.mjs";
+import { startGame } from "./processes.mjs";
 import { NAME, Network } from "../../rig/machines.mjs";
 
 const [mode, minutes = 0] = process.argv.slice(2);
@@ -82,18 +82,10 @@ function arrive() {
 async function boot(machine) {
   await machine.boot();
   note(`${machine.name} boots`);
-  const env = {
-    PATH: process.env.PATH,
-    TMPDIR: machine.temporary,
-    QUORATE_URL: url,
-    QUORATE_LOG: process.env.QUORATE_LOG ?? "info",
-  };
-  for (const name of ["QUORATE_TEST_ADDON", "NAPI_RS_NATIVE_LIBRARY_PATH", "NODE_OPTIONS"])
-    env[name] = process.env[name];
-  const place = { cluster: {}, ip: machine.ip, enter: machine.enter };
+  const env = { QUORATE_URL: url, QUORATE_LOG: process.env.QUORATE_LOG ?? "info" };
   const begin = async (_, index) => {
     const log = (text) => appendFileSync(`${machine.temporary}.${index}.log`, text);
-    const game = Object.assign(await start(place, { env, log, deadline: DEADLINE_MS }), { machine });
+    const game = await startGame({ cluster: {} }, { machine, env, log, isBare: true, limitMs: DEADLINE_MS });
     games.push(game);
     game.ended.then(
       () => games.includes(game) && abort(new Error(`process ${index} of ${machine.name} has ended by itself`)),
@@ -128,7 +120,7 @@ const unlist = (machine) => setTimeout(() => network.list(machine, false), DNS_L
 
 async function retire(machine) {
   note(`${machine.name} gets SIGTERM`);
-  const end = (game) => (game.signal("SIGTERM"), within(DEADLINE_MS, game.ended));
+  const end = (game) => (game.kill("SIGTERM"), within(DEADLINE_MS, game.ended));
   for (const { code } of await Promise.all(withdraw(machine).map(end)))
     assert.equal(code, 0, `a process of ${machine.name} did not end cleanly`);
   await machine.unplug();
@@ -195,12 +187,12 @@ async function assertWhole() {
         `room ${room.roomId} is not listed`,
       );
     assert.deepEqual(
-      Object.keys(await game.ask("presence", "hgetall", ["roomcount"])).sort(),
+      Object.keys(await game.ask("presence", "hgetall", "roomcount")).sort(),
       ids,
       "the processes that Colyseus counts",
     );
   }
-  for (const key of keys) assert.equal(await games[0].ask("presence", "get", [key]), "kept", `key ${key}`);
+  for (const key of keys) assert.equal(await games[0].ask("presence", "get", key), "kept", `key ${key}`);
 }
 
 /** Waits until the fleet has recovered, and gives each process a player who stays. */
@@ -214,13 +206,13 @@ async function settle() {
       return eventually(() => visit(far, (client) => client.joinById(stayer.room.roomId)));
     }
     const room = await eventually(async () =>
-      far.client.joinById((await game.ask("createHere", "game", { mode: "stay" })).roomId),
+      far.client.joinById((await game.ask("create", "game", { mode: "stay" })).roomId),
     );
     stayers.push(Object.assign(talk(room, 1_000), { game }));
   };
   await Promise.all(games.map(enter));
   const key = `key-${keys.length}`;
-  await eventually(() => games[0].ask("presence", "set", [key, "kept"]));
+  await eventually(() => games[0].ask("presence", "set", key, "kept"));
   keys.push(key);
   const since = now();
   await eventually(async () =>

@@ -1,196 +1,127 @@
-// Game processes behind a round-robin balancer, on one machine or in a network namespace each, and their players.
+// Processes of a game with movable rooms behind a balancer, the cases that are played on them, and the arena's players.
 // Invariant: the balancer knows nothing of rooms, and the players are stock clients with their default settings.
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
-import { randomBytes } from "node:crypto";
-import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { connect, createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { Duplex } from "node:stream";
-import { setTimeout as sleep } from "node:timers/promises";
-import { Callbacks, Client } from "@colyseus/sdk";
-import { until, within } from "../../rig/steps.mjs";
-import { start } from "./processes.mjs";
-import { embedded } from "./services.mjs";
+import { Callbacks } from "@colyseus/sdk";
+import { Balancer } from "../../rig/balancer.mjs";
+import { range } from "../../rig/figures.mjs";
+import { newFolder } from "../../rig/launch.mjs";
+import { eventually, expect, step, until, within } from "../../rig/steps.mjs";
+import { Client, fragile, mature, watch } from "./players.mjs";
+import { embedded, startGame } from "./processes.mjs";
 
-/** A stock client reconnects only once it has been in its room for 5 s. */
-export const MIN_UPTIME_MS = 5_000;
+const PATIENCE_MS = 90_000;
 
 /** Makes the processes of one machine forward a player's bytes, as those of different machines do. */
 export const FORWARDING = { attach: { passSockets: false } };
-
-const FOLDER = mkdtempSync(join(tmpdir(), "quorate-moving-"));
-process.once("exit", () => rmSync(FOLDER, { recursive: true, force: true }));
 
 /** The errors and warnings of the clients' decoders. */
 export const complaints = [];
 console.error = (...words) => complaints.push(words[0]);
 console.warn = (...words) => /refId|schema/i.test(String(words[0])) && complaints.push(words[0]);
 
-export const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
-
-/** Makes a network namespace on a bridge. The test itself must run in one of its own. */
-async function machine(slot) {
-  const ip = (...words) => execFileSync("ip", words);
-  assert.ok(process.env.QUORATE_TEST_NETWORK, "namespaces need a private network: use compat colyseus");
-  if (slot === 0)
-    for (const line of [
-      "link set lo up",
-      "link add name bridge0 type bridge",
-      "addr add 10.77.0.254/24 dev bridge0",
-      "link set bridge0 up",
-    ])
-      ip(...line.split(" "));
-  // It ends with its standard input, and so with the test.
-  const holder = spawn("unshare", ["--net", "sh", "-c", "echo; exec cat"], { stdio: ["pipe", "pipe", "inherit"] });
-  await once(holder.stdout, "data");
-  const enter = ["nsenter", "--target", `${holder.pid}`, "--net"];
-  const inside = (line) => execFileSync(enter[0], [...enter.slice(1), "sh", "-c", line]);
-  ip("link", "add", "name", `veth${slot}`, "type", "veth", "peer", "name", "eth0", "netns", `${holder.pid}`);
-  ip("link", "set", `veth${slot}`, "master", "bridge0", "up");
-  inside(`ip link set lo up && ip addr add 10.77.0.${slot + 1}/24 dev eth0 && ip link set eth0 up`);
-  return { enter, inside };
-}
-
-/** Returns a stream for a socket, whose bytes and whose end take `delayMs` in each direction. */
-function delayed(socket, delayMs) {
-  const later = (action) => setTimeout(action, delayMs);
-  const stream = new Duplex({
-    read() {},
-    write(bytes, _encoding, done) {
-      later(() => socket.write(bytes));
-      done();
-    },
-  });
-  socket.on("data", (bytes) => later(() => stream.push(bytes))).on("close", () => later(() => stream.destroy()));
-  stream.on("error", () => {}).on("close", () => later(() => socket.destroySoon()));
-  return Object.assign(stream, { destroySoon: () => stream.destroy() });
+/**
+ * Plays one case on a fleet of its own, unless the command line has a text that its name lacks.
+ *
+ * @param {string} name
+ * @param {number} count
+ * @param {object} place
+ * @param {(fleet: Fleet, ...sides: any[]) => Promise<unknown>} check
+ */
+export async function play(name, count, place, check) {
+  if (!name.includes(process.argv[2] ?? "")) return;
+  const fleet = new Fleet(place);
+  const run = async () => {
+    await fleet.start(count);
+    await check(fleet, ...fleet.sides);
+    assert.deepEqual(complaints.splice(0), []);
+  };
+  const withOutput = (error) => Promise.reject(new Error(`${error.stack}\n${fleet.output}`));
+  await step(name, () => within(PATIENCE_MS, run()).catch(withOutput), 2 * PATIENCE_MS);
+  await fleet.close();
 }
 
 export class Fleet {
-  /** The round trip between the players and the balancer. */
-  roundTripMs = 0;
-  /** The processes that the balancer knows. */
+  /** The living processes. */
   sides = [];
-  ended = [];
-  machines = [];
-  folder = mkdtempSync(join(FOLDER, "fleet-"));
+  balancer = new Balancer(() => this.sides);
+  folder = newFolder();
   journal = join(this.folder, "journal");
-  #secret = randomBytes(32).toString("hex");
-  #together = embedded();
-  #turn = 0;
-  #listeners = [];
+  #all = [];
+  #rooms = [];
+  #backend = embedded();
 
-  /** `place` goes to each game process. With `isApart`, each has a namespace and sees no other's lock. */
-  static async start(count, place = {}, isApart = false) {
-    const fleet = Object.assign(new Fleet(), { place });
-    for (let slot = 0; isApart && slot < count; slot++) fleet.machines.push(await machine(slot));
-    fleet.address = await fleet.listen();
-    await Promise.all(Array.from({ length: count }, (_, slot) => fleet.add({ slot })));
-    await fleet.whole();
-    return fleet;
+  /** @param {object} [place] goes to each process. The game is the arena, unless it names another `file`. */
+  constructor(place = {}) {
+    this.place = place;
   }
 
-  /**
-   * Adds a port to the balancer. Node.js accepts one connection for each port in each turn of its event loop. Hundreds of clients
-   * make those turns long, so on one port they would wait for this process and not for the fleet.
-   */
-  async listen() {
-    const listener = createServer({ noDelay: true }, (socket) => {
-      socket.on("error", () => {});
-      this.#pass(this.roundTripMs ? delayed(socket, this.roundTripMs / 2) : socket);
-    }).listen(0, "127.0.0.1");
-    this.#listeners.push(listener);
-    await once(listener, "listening");
-    return `ws://127.0.0.1:${listener.address().port}`;
+  /** Opens the balancer's `address`, and starts so many processes at once. */
+  async start(count) {
+    this.address = await this.balancer.listen();
+    await Promise.all(range(count).map(() => this.add()));
+    if (count > 0) await this.whole();
+    return this;
   }
 
-  /** `options` are those of `start` in processes.mjs. */
-  async add({ slot, ...more } = {}, options = {}) {
-    const { enter } = this.machines[slot] ?? {};
-    const ip = enter ? `10.77.0.${slot + 1}` : "127.0.0.1";
-    const seeds = this.machines.map((_, other) => `10.77.0.${other + 1}:7370`);
-    const config = `[node]\nlock_dir = "${join(this.folder, `locks-${slot}`)}"`;
-    const apart = {
-      listen: `${ip}:7370`,
-      seeds,
-      secret: this.#secret,
-      host: `machine-${slot}`,
-      bootstrapExpect: 3,
-      config,
-    };
-    const { hangTimeoutMs, host } = { ...this.place, ...more };
-    const cluster = { ...(enter ? apart : this.#together.place().cluster), hangTimeoutMs, ...(host && { host }) };
-    const place = { file: "rooms/arena.mjs", enter, ip, cluster, journal: this.journal, ...this.place, ...more };
-    const side = await start(place, options);
-    this.sides.push(Object.assign(side, { slot, sockets: new Set() }));
-    side.ended.then(() => {
-      this.sides = this.sides.filter((other) => other !== side);
-      this.ended.push(side);
-    });
+  /** Starts one more process. `own` adds to the fleet's place, and `options` are those of `startGame`. */
+  async add(own = {}, options = {}) {
+    const { hangTimeoutMs, host, ...place } = { ...this.place, ...own };
+    const cluster = { ...this.#backend.place().cluster, hangTimeoutMs, host, ...place.cluster };
+    const side = await startGame({ file: "rooms/arena.mjs", journal: this.journal, ...place, cluster }, options);
+    this.sides.push(side);
+    this.#all.push(side);
+    side.ended.then(() => (this.sides = this.sides.filter((other) => other !== side)));
     return side;
+  }
+
+  /** Like `add`, but also waits until the fleet is whole. */
+  async grow(own, options) {
+    const side = await this.add(own, options);
+    await this.whole();
+    return side;
+  }
+
+  /** Watches a client's room, which stops reconnecting when the fleet closes. */
+  watch(room) {
+    this.#rooms.push(room);
+    return watch(room);
+  }
+
+  /** Lets a new player into a room of the arena, by a method of the client. */
+  async enter(address, method, what, options = {}) {
+    return Player.of(this.watch(await new Client(address)[method](what, options)));
   }
 
   /** Waits until the cluster has made good for what it lost. */
   whole(everyMs) {
-    return until(async () => {
-      const { voters, members } = await this.sides[0].ask("status");
-      const alive = members.filter((member) => member.alive && member.role);
-      const rows = Object.keys(await this.sides[0].ask("hash", "colyseus:processes"));
-      const isListed = rows.length === this.sides.length && this.sides.every((side) => rows.includes(side.processId));
-      return (
-        isListed &&
-        voters.length >= (this.sides.length < 3 ? 1 : 3) &&
-        voters.every((id) => alive.some((member) => member.id === id))
-      );
-    }, { everyMs });
-  }
-
-  /** Round robin over TCP; the next process if one refuses. */
-  #pass(socket, tries = 0) {
-    const up = this.sides.filter((side) => !side.isDown);
-    const side = up[this.#turn++ % up.length];
-    if (!side || tries > 2 * up.length) return socket.destroy();
-    const { hostname: host, port } = new URL(side.address);
-    const onward = connect({ host, port, noDelay: true });
-    side.sockets.add(socket);
-    onward
-      .on("error", () => {})
-      .once("close", () => {
-        side.sockets.delete(socket);
-        if (onward.wasOpen) socket.destroySoon();
-        else this.#pass(socket, tries + 1);
-      });
-    onward.once("connect", () => {
-      onward.wasOpen = true;
-      socket
-        .once("close", () => onward.destroy())
-        .pipe(onward)
-        .pipe(socket);
-    });
+    return until(
+      async () => {
+        const { voters, members } = await this.sides[0].ask("status");
+        const alive = members.filter((member) => member.alive && member.role);
+        const rows = Object.keys(await this.sides[0].ask("hash", "colyseus:processes"));
+        const isListed = rows.length === this.sides.length && this.sides.every((side) => rows.includes(side.processId));
+        return (
+          isListed &&
+          voters.length >= (this.sides.length < 3 ? 1 : 3) &&
+          voters.every((id) => alive.some((member) => member.id === id))
+        );
+      },
+      { everyMs },
+    );
   }
 
   /** Acts as a balancer does when a process fails its health check. */
   markDown(side) {
     side.isDown = true;
-    for (const socket of side.sockets) socket.destroy();
+    this.balancer.disconnect(side);
   }
 
   /** Breaks all players' connections, and sends the next ones to these processes. */
   reroute(sides) {
     this.sides.forEach((side) => this.markDown(side));
     for (const side of sides) side.isDown = false;
-  }
-
-  /** Drops the cluster's packets of one machine, or stops that. Players still reach it. */
-  cut(side, isCut) {
-    const drop = (hook) =>
-      `add chain inet cut ${hook} { type filter hook ${hook} priority 0; }; add rule inet cut ${hook} meta l4proto udp drop`;
-    this.machines[side.slot].inside(
-      isCut ? `nft 'add table inet cut; ${drop("input")}; ${drop("output")}'` : "nft delete table inet cut",
-    );
   }
 
   byPid(pid) {
@@ -214,17 +145,25 @@ export class Fleet {
     return lines.filter(([what]) => what === "saved").length;
   }
 
-  output() {
-    return [...this.ended, ...this.sides].map((side) => side.output()).join("");
+  /** What all processes have printed. */
+  get output() {
+    return this.#all.map((side) => side.output).join("");
   }
 
   async close() {
-    for (const listener of this.#listeners) listener.close();
-    await Promise.all(this.sides.map((side) => (side.kill(), side.ended)));
+    this.#rooms.forEach(fragile);
+    this.balancer.close();
+    await Promise.all(this.sides.map((side) => side.kill()));
   }
 }
 
-/** A stock client in a room, and what it has seen. */
+/** Returns whether the cluster lists a process, as another one sees it. */
+export const isListed = async (observer, side) => side.processId in (await observer.ask("hash", "colyseus:processes"));
+
+/** Sends SIGTERM, and checks that the process ends with 0. */
+export const end = async (side) => assert.equal(await side.kill("SIGTERM"), 0, side.output);
+
+/** A stock client in a room of the arena, and what it has seen. */
 export class Player {
   /** When it was dropped and when it had the state again, for each time. */
   pauses = [];
@@ -233,10 +172,6 @@ export class Player {
   lost = 0;
   heard = 0;
   #asked = new Map();
-
-  static async enter(address, method, what, options = {}) {
-    return Player.of(await new Client(address)[method](what, options));
-  }
 
   static async of(room) {
     const player = new Player(room);
@@ -248,11 +183,10 @@ export class Player {
   }
 
   constructor(room) {
-    Object.assign(this, { room, joinedAt: performance.now() });
+    this.room = room;
     room.onMessage("moved", (moves) => (this.acknowledged = moves));
     room.onMessage("answer", ([id, answer]) => this.#asked.get(id)?.(answer));
     room.onDrop(() => (this.droppedAt ??= performance.now()));
-    room.onLeave((code) => (this.left = code));
     room.onReconnect(() => (this.isReturning = true));
     room.onStateChange(() => {
       if (!this.isReturning) return;
@@ -267,13 +201,17 @@ export class Player {
   }
 
   get isBack() {
-    assert.equal(this.left, undefined, `a player was closed with ${this.left}`);
+    assert.equal(this.room.left, undefined, `a player was closed with ${this.room.left}`);
     return this.droppedAt === undefined;
   }
 
-  /** Waits until the client would reconnect. That is a rule of the client, which tells nobody. */
   mature() {
-    return sleep(Math.max(0, this.joinedAt + MIN_UPTIME_MS + 100 - performance.now()));
+    return mature(this.room);
+  }
+
+  /** Waits until the player is back after its first drop, or after so many. */
+  comesBack(times = 1) {
+    return until(() => this.isBack && this.pauses.length >= times);
   }
 
   /** Calls a method of the room; again if the connection drops meanwhile. */
@@ -298,14 +236,7 @@ export class Player {
     }
     const plain = (state) => JSON.parse(JSON.stringify({ ...state, marks: state.marks.toSorted() }));
     const check = () => assert.deepEqual(plain(this.room.state.toJSON()), plain(truth.state));
-    for (const end = performance.now() + 5_000; ; await sleep(20)) {
-      try {
-        check();
-        break;
-      } catch (error) {
-        if (performance.now() > end) throw error;
-      }
-    }
+    await eventually(check, { limitMs: 5_000 });
     assert.equal(this.own, this.firstOwn, "the client keeps its objects");
     return truth;
   }
@@ -314,14 +245,6 @@ export class Player {
   async hears() {
     const { heard } = this;
     this.room.send("move");
-    await within(
-      20_000,
-      until(() => this.heard > heard),
-    );
-  }
-
-  /** Ends the connection for good, whatever state it is in. */
-  quit() {
-    Object.assign(this.room.reconnection, { enabled: false, maxRetries: 0 });
+    await expect("the listener hears the move", () => this.heard > heard, 20_000);
   }
 }

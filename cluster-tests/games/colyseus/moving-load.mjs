@@ -1,27 +1,32 @@
 // Many players on four processes that are deployed, killed, frozen and cut off: `node moving-load.mjs FAULT [rounds] [rooms]`.
-// A round of `deploy` replaces all four processes; the faults `kill-apart` and `cut` give each a network namespace.
+// A round of `deploy` replaces all four processes; the faults `kill-apart` and `cut` give each its own machine.
 // Invariant: no player and no room is lost, and at the end each client has the server's state.
-// `QUORATE_TEST_PACKAGE=quorate-released` measures release 0.3.0.
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { loadavg } from "node:os";
+import { median, range } from "../../rig/figures.mjs";
+import { folder } from "../../rig/launch.mjs";
+import { Network } from "../../rig/machines.mjs";
 import { finish, step, until } from "../../rig/steps.mjs";
-import { Fleet, Player, complaints, median } from "./moving-fleet.mjs";
+import { Fleet, complaints, end } from "./moving-fleet.mjs";
 
 const [fault, rounds = 2, rooms = 100] = process.argv.slice(2).map((word, at) => (at === 0 ? word : Number(word)));
 const [SEATS, MOVE_EVERY_MS, TICK_MS, SAVE_EVERY_MS] = [4, 1_000, 1_000, 1_000];
 /** When the balancer finds that a frozen process fails its health check. */
 const HEALTH_CHECK_MS = 2_000;
 
-const fleet = await Fleet.start(
-  4,
-  {
-    package: process.env.QUORATE_TEST_PACKAGE,
-    saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS,
-    // Without a life sign, a stopped process looks like a frozen machine.
-    hangTimeoutMs: fault === "freeze" ? 0 : undefined,
-  },
-  fault === "kill-apart" || fault === "cut",
-);
+const network = ["kill-apart", "cut"].includes(fault) && new Network(folder());
+const machines = range(4).map(() => network && network.add());
+const url = `quorate://${randomBytes(32).toString("hex")}@${machines.map(({ ip }) => ip)}`;
+const fleet = new Fleet({
+  saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS,
+  // Without a life sign, a stopped process looks like a frozen machine.
+  hangTimeoutMs: fault === "freeze" ? 0 : undefined,
+});
+const startOn = (machine) => fleet.add({}, machine ? { machine, env: { QUORATE_URL: url } } : {});
+if (network) await Promise.all(machines.map((machine) => machine.boot()));
+await Promise.all(machines.map(startOn));
+await fleet.whole();
 const players = [];
 const pauses = [];
 
@@ -39,7 +44,7 @@ async function recovered(victim, since) {
   const witness = fleet.sides.find((side) => side !== victim);
   await until(
     async () =>
-      (await witness.ask("rooms").catch(() => [])).filter((row) => row.processId !== victim.processId).length === rooms,
+      (await witness.ask("query").catch(() => [])).filter((row) => row.processId !== victim.processId).length === rooms,
   );
   await until(() => players.every((player) => player.isBack));
   // A player that has not noticed its drop yet would not answer.
@@ -54,10 +59,9 @@ async function recovered(victim, since) {
 async function kill(round) {
   const victim = fleet.sides[round % 3];
   const since = performance.now();
-  victim.kill();
-  await victim.ended;
+  await victim.kill();
   await recovered(victim, since);
-  await fleet.add({ slot: victim.slot });
+  await startOn(victim.machine);
 }
 
 /** The process with most rooms. */
@@ -69,10 +73,8 @@ async function busiest() {
 const faults = {
   async deploy() {
     for (const old of [...fleet.sides]) {
-      await fleet.add();
-      await fleet.whole();
-      old.signal("SIGTERM");
-      assert.equal((await old.ended).code, 0, old.output());
+      await fleet.grow();
+      await end(old);
       await recovered(old);
     }
   },
@@ -80,18 +82,21 @@ const faults = {
   "kill-apart": kill,
   async freeze() {
     const [victim, since] = [await busiest(), performance.now()];
-    victim.signal("SIGSTOP");
+    victim.kill("SIGSTOP");
     const check = new Promise((resolve) => setTimeout(() => resolve(fleet.markDown(victim)), HEALTH_CHECK_MS));
     await Promise.all([check, recovered(victim, since)]);
-    victim.signal("SIGCONT");
+    victim.kill("SIGCONT");
     await until(async () => (await victim.ask("counts")).roomCount === 0);
     victim.isDown = false;
   },
   async cut() {
     const [victim, since] = [await busiest(), performance.now()];
-    fleet.cut(victim, true);
+    const heal = await network.cut(
+      [victim.machine],
+      machines.filter((machine) => machine !== victim.machine),
+    );
     await recovered(victim, since);
-    fleet.cut(victim, false);
+    await heal();
     await until(async () => (await victim.ask("counts")).roomCount === 0);
   },
 };
@@ -101,9 +106,11 @@ await step(
   async () => {
     await inParallel(Array(rooms).keys(), async (number) => {
       const { roomId } = await fleet.sides[number % 4].ask("create", "game", { tickMs: TICK_MS });
-      const address = await fleet.listen();
+      // Node.js accepts one connection for each port in each turn of its event loop. Hundreds of clients make those
+      // turns long, so on one port they would wait for this process and not for the fleet.
+      const address = await fleet.balancer.listen();
       for (let seat = 0; seat < SEATS; seat++)
-        players.push(await Player.enter(address, "joinById", roomId, { name: `p${seat}` }));
+        players.push(await fleet.enter(address, "joinById", roomId, { name: `p${seat}` }));
     });
     let turn = 0;
     const moving = setInterval(() => {
@@ -131,7 +138,7 @@ await step(
       );
       assert.equal(lost, 0);
     }
-    const rows = await fleet.sides[0].ask("rooms");
+    const rows = await fleet.sides[0].ask("query");
     assert.deepEqual(
       [rows.length, rows.filter((row) => row.clients === SEATS && row.locked).length, complaints],
       [rooms, rooms, []],
@@ -146,5 +153,5 @@ await step(
   },
   120_000 + rounds * 90_000,
 );
-if (process.env.QUORATE_TEST_OUTPUT) console.log(fleet.output());
+if (process.env.QUORATE_TEST_OUTPUT) console.log(fleet.output);
 finish();

@@ -1,12 +1,11 @@
-// A fleet with a small processor quota gets three times the joins that it can take: `node overload.mjs [seconds] [redis|cluster|movable]...`.
-// Before that, a fleet without a quota gets one burst. Players come at a fixed rate, whether or not the earlier ones got in. Invariant: Redis is only measured; quorate is also checked.
+// A fleet with a small processor quota gets three times the joins that it can take: `node overload.mjs [seconds] [cluster|movable]...`.
+// Before that, a fleet without a quota gets one burst. Players come at a fixed rate, whether or not the earlier ones got in.
 import assert from "node:assert/strict";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, within } from "../../rig/steps.mjs";
-import { echo, fragile, quiet, start, startAll } from "./processes.mjs";
-import { talk } from "./players.mjs";
-import { embedded, redisServer } from "./services.mjs";
+import { echo, fragile, quiet, talk } from "./players.mjs";
+import { embedded, startAll, startGame } from "./processes.mjs";
 import { Quota, memory } from "./usage.mjs";
 
 const [seconds = 60, ...chosen] = process.argv.slice(2);
@@ -30,9 +29,7 @@ async function visit(sides) {
       body: JSON.stringify({ mode }),
       signal: AbortSignal.timeout(PATIENCE_MS),
     };
-    const seat = await (
-      await fetch(`${side.address.replace("ws", "http")}/matchmake/joinOrCreate/game`, request)
-    ).json();
+    const seat = await (await fetch(`${side.address}/matchmake/joinOrCreate/game`, request)).json();
     assert.ok(seat.sessionId);
     const room = fragile(quiet(await side.client.consumeSeatReservation(seat)));
     await within(PATIENCE_MS, echo(room, 1)).finally(() => void room.leave().catch(() => {}));
@@ -73,10 +70,10 @@ async function outcome(visits) {
 }
 
 /** Asks for many seats at once, with players who wait however long it takes. */
-async function burst(kind, sides) {
+async function burst(sides) {
   const begin = performance.now();
   const ask = async (_, at) => {
-    const url = `${sides[at % sides.length].address.replace("ws", "http")}/matchmake/joinOrCreate/game`;
+    const url = `${sides[at % sides.length].address}/matchmake/joinOrCreate/game`;
     const body = JSON.stringify({ mode: `burst-${at % 50}` });
     const reply = await fetch(url, { method: "POST", headers: { "content-type": "application/json" }, body });
     return (await reply.json()).sessionId ? "seated" : reply.status === 503 ? "refused" : "failed";
@@ -85,7 +82,7 @@ async function burst(kind, sides) {
   const count = (outcome) => all.filter((one) => one === outcome).length;
   const seconds = ((performance.now() - begin) / 1000).toFixed(1);
   console.log(
-    `figure: ${kind} burst: ${count("seated")} seated, ${count("refused")} refused and ${count("failed")} failed in ${seconds} s`,
+    `figure: burst: ${count("seated")} seated, ${count("refused")} refused and ${count("failed")} failed in ${seconds} s`,
   );
   assert.equal(count("refused"), 0);
 }
@@ -114,7 +111,7 @@ async function overload(kind, sides, stayers, pids) {
   const after = await outcome(await arrive(sides, rate / 3, MEASURE_MS));
   isOver = true;
   await watching;
-  if (kind !== "redis") await Promise.all(sides.map(look));
+  await Promise.all(sides.map(look));
   const lost = stayers.filter(({ left }) => left !== null).length;
   console.log(`figure: ${kind} takes ${rate.toFixed(0)} joins a second on ${CORES} cores, at load ${loadavg()[0]}`);
   console.log(
@@ -123,7 +120,6 @@ async function overload(kind, sides, stayers, pids) {
   console.log(
     `figure: ${kind} rooms: of ${stayers.length}, ${lost} lost and ${unlisted.size} unlisted at some time; a process grew by ${growth.toFixed(0)} MiB at most`,
   );
-  if (kind === "redis") return;
   assert.deepEqual(
     { lost, unlisted: unlisted.size, failedAfterwards: after.failed },
     { lost: 0, unlisted: 0, failedAfterwards: 0 },
@@ -131,20 +127,16 @@ async function overload(kind, sides, stayers, pids) {
   assert.ok(growth < GROWTH_MAX_MIB, "memory is not bounded");
   assert.equal(
     sides
-      .map((side) => side.output())
+      .map((side) => side.output)
       .join("")
       .match(/.*(has lost the room|the program hangs|is given up).*/)?.[0],
     undefined,
   );
 }
 
-for (const kind of ["redis", "cluster"].filter((one) => chosen.length === 0 || chosen.includes(one))) {
-  const backend = kind === "redis" ? await redisServer() : embedded();
-  const sides = await startAll(PROCESSES, backend);
-  await step(`${kind}: nobody is refused in a burst`, () => burst(kind, sides), 120_000);
-  await Promise.all(sides.map((side) => (side.kill(), side.ended)));
-  await backend.close();
-}
+const unlimited = await startAll(PROCESSES, embedded());
+await step("nobody is refused in a burst", () => burst(unlimited), 120_000);
+await Promise.all(unlimited.map((side) => side.kill()));
 
 let quota;
 try {
@@ -153,27 +145,30 @@ try {
   console.log(`left out: the overload, because no cgroup can be made: ${error.message}`);
   finish();
 }
-process.once("SIGTERM", () => process.exit(1));
-for (const kind of chosen.length > 0 ? chosen : ["redis", "cluster", "movable"]) {
-  const backend = kind === "redis" ? await redisServer() : embedded();
+for (const kind of chosen.length > 0 ? chosen : ["cluster", "movable"]) {
+  const backend = embedded();
   const [sides, stayers] = [[], []];
   await step(
     `${kind}: three times the joins that it can take`,
     async () => {
       const log = process.env.QUORATE_TEST_KEEP ? (text) => process.stderr.write(text) : undefined;
       while (sides.length < PROCESSES)
-        sides.push(await start({ ...backend.place(), moves: kind === "movable" }, { log }));
+        sides.push(await startGame({ ...backend.place(), moves: kind === "movable" }, { log }));
       while (stayers.length < PROCESSES * ROOMS_EACH) {
         const side = sides[stayers.length % PROCESSES];
         stayers.push(
-          talk(await side.client.joinById((await side.ask("createHere", "game", { mode: "stay" })).roomId), 1_000),
+          talk(await side.client.joinById((await side.ask("create", "game", { mode: "stay" })).roomId), 1_000),
         );
       }
-      await overload(kind, sides, stayers, [...backend.pids, ...sides.map(({ pid }) => pid)]);
+      await overload(
+        kind,
+        sides,
+        stayers,
+        sides.map(({ pid }) => pid),
+      );
     },
     seconds * 1000 + 240_000,
   );
-  await Promise.all(sides.map((side) => (side.kill(), side.ended)));
-  await backend.close();
+  await Promise.all(sides.map((side) => side.kill()));
 }
 finish();

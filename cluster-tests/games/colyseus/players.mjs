@@ -1,10 +1,44 @@
-// Players that come and go, and others that stay and talk, while something happens to the game processes.
-// Owns: their loops and what they have seen. Does not own: the checks. Invariant: nothing here ends a test; what goes wrong is
-// counted and kept with its reason.
-import { within } from "../../rig/steps.mjs";
-import { fragile, quiet } from "./processes.mjs";
+// The stock clients of the Colyseus tests: what they notice of their rooms, players who stay and talk, and visitors.
+import assert from "node:assert/strict";
+import { setTimeout as pause } from "node:timers/promises";
+import { until, within } from "../../rig/steps.mjs";
 
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+// The players' library has had another name up to Colyseus 0.16.
+export const { Client } = await import("@colyseus/sdk").catch(() => import("colyseus.js"));
+// It tells the console about its reconnections, and of each connection that a killed process took along.
+console.info = console.warn = () => {};
+
+/** A stock client reconnects only once it has been in its room for 5 s. */
+export const MIN_UPTIME_MS = 5_000;
+
+/** Makes the end of a room's connection final, whatever state it is in. */
+export function fragile(room) {
+  if (room.reconnection) Object.assign(room.reconnection, { enabled: false, maxRetries: 0 });
+  return room;
+}
+
+/** Makes a room ignore the messages that nothing listens to. */
+export const quiet = (room) => (room.onMessage("*", () => {}), room);
+
+/** Counts a room's `drops` and `returns`, and notes the code with which it was `left`. */
+export function watch(room) {
+  Object.assign(room, { drops: 0, returns: 0, watchedAt: performance.now() });
+  room.onDrop?.(() => room.drops++);
+  room.onReconnect?.(() => room.returns++);
+  room.onLeave((code) => (room.left = code));
+  return room;
+}
+
+/** Waits until a watched room would reconnect. That is a rule of the client, which tells nobody. */
+export const mature = (room) => pause(Math.max(0, room.watchedAt + MIN_UPTIME_MS + 100 - performance.now()));
+
+export const heard = (room, type) => new Promise((resolve) => room.onMessage(type, resolve));
+
+export async function echo(room, text) {
+  const answer = heard(room, "echo");
+  room.send("echo", text);
+  assert.equal(await answer, text);
+}
 
 /** A player in a room who says something, waits for the answer, and says the next. */
 class Talker {
@@ -58,6 +92,12 @@ export class Visitors {
   begin(count) {
     this.loops = Array.from({ length: count }, () => this.loop());
     return this;
+  }
+
+  /** Waits for so many further visits, if any loop runs. */
+  async makeVisits(count) {
+    const goal = this.visits + count;
+    await until(() => this.loops.length === 0 || this.visits > goal);
   }
 
   async loop() {

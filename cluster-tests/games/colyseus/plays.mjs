@@ -3,7 +3,8 @@
 // presence or which driver it plays on.
 import assert from "node:assert/strict";
 import { step, until } from "../../rig/steps.mjs";
-import { echo, fragile, heard, quiet } from "./processes.mjs";
+import { echo, fragile, heard, quiet } from "./players.mjs";
+import { startAll } from "./processes.mjs";
 
 const line = process.env.QUORATE_TEST_COLYSEUS?.slice(0, 4);
 
@@ -45,9 +46,9 @@ export async function play(sides, mode) {
   });
   await step(`${mode}: call a room of another process`, async () => {
     const owner = (await one.ask("query", { roomId: room.roomId }))[0].processId;
-    let { score } = await one.ask("call", room.roomId, "addScore", [0]);
+    let { score } = await one.ask("call", room.roomId, "addScore", 0);
     for (const [index, side] of sides.entries()) {
-      const answer = await side.ask("call", room.roomId, "addScore", [index + 1]);
+      const answer = await side.ask("call", room.roomId, "addScore", index + 1);
       assert.deepEqual(answer, { score: (score += index + 1), processId: owner });
     }
   });
@@ -75,7 +76,7 @@ export async function play(sides, mode) {
 }
 
 /** What else the processes share: listings by condition and order, locks, topics, counters. */
-export async function share(sides, mode) {
+async function share(sides, mode) {
   const rooms = [];
   await step(`${mode}: rooms are made on every process`, async () => {
     // The number of rooms of a process is told to the others once a second; new rooms go where there are fewer.
@@ -101,9 +102,9 @@ export async function share(sides, mode) {
   });
   await step(`${mode}: a locked room is entered by nobody, at no process`, async () => {
     const [room] = rooms;
-    await sides[1].ask("lock", room.roomId, true);
+    await sides[1].ask("call", room.roomId, "lock");
     for (const side of sides) await assert.rejects(side.client.joinById(room.roomId), /locked/);
-    await sides[1].ask("lock", room.roomId, false);
+    await sides[1].ask("call", room.roomId, "unlock");
     for (const side of sides) await quiet(await side.client.joinById(room.roomId)).leave();
   });
   await step(`${mode}: every process hears every topic, each publisher in its order`, async () => {
@@ -112,7 +113,7 @@ export async function share(sides, mode) {
     const count = 50;
     await Promise.all(
       sides.map(async (side, from) => {
-        for (let n = 0; n < count; n++) await side.ask("publish", topics[n % 2], { from, n });
+        for (let n = 0; n < count; n++) await side.ask("presence", "publish", topics[n % 2], { from, n });
       }),
     );
     for (const side of sides) {
@@ -129,10 +130,10 @@ export async function share(sides, mode) {
     }
   });
   await step(`${mode}: a counter counts every process`, async () => {
-    const calls = sides.flatMap((side) => Array.from({ length: 25 }, () => side.ask("presence", "incr", [`test:${mode}:n`])));
+    const calls = sides.flatMap((side) => Array.from({ length: 25 }, () => side.ask("presence", "incr", `test:${mode}:n`)));
     const numbers = (await Promise.all(calls)).sort((a, b) => a - b);
     assert.deepEqual(numbers, Array.from({ length: 25 * sides.length }, (_, n) => n + 1));
-    for (const side of sides) assert.equal(await side.ask("presence", "get", [`test:${mode}:n`]), `${numbers.length}`);
+    for (const side of sides) assert.equal(await side.ask("presence", "get", `test:${mode}:n`), `${numbers.length}`);
   });
   await Promise.all(rooms.map((room) => room.leave()));
 }
@@ -148,4 +149,22 @@ export async function end(sides, mode, { room, guest, lobby, news }) {
     for (const side of sides) await assert.rejects(side.client.joinById(room.roomId));
     await lobby.leave();
   });
+}
+
+/** Plays all of that on so many processes of a backend, and then lets one of them leave. */
+export async function playAll(count, backend) {
+  const sides = await startAll(count, backend);
+  const mode = `${count} processes`;
+  await end(sides, mode, await play(sides, mode));
+  await share(sides, mode);
+  if (count > 2) await end(sides.toReversed(), "the others", await play(sides.toReversed(), "the others"));
+  await step(`${mode}: one that leaves takes its rooms along`, async () => {
+    fragile(quiet(await sides[0].client.create("game", { mode: "leaving" })));
+    await sides[0].stop();
+    for (const side of sides.slice(1)) {
+      await until(async () => (await side.ask("query", {})).every((room) => room.processId !== sides[0].processId));
+    }
+  });
+  await Promise.all(sides.map((side) => side.stop()));
+  await backend.close();
 }

@@ -1,26 +1,22 @@
-// A Colyseus game of two processes, each at another node: what players and rooms must be able to do.
-// Owns: the kill of the leader and the count of the steps, which are in `plays.mjs`. `cluster-tests with` says where the nodes are; on a cluster all is done once
-// more while the leader is killed. Invariant: every wait has a deadline, and a failed step is printed as such.
+// Plays `plays.mjs` on two processes with RedisPresence, each at the Redis port of another node, and again while the leader is killed.
+// `cluster-tests with` starts the nodes.
 import assert from "node:assert/strict";
-import { finish, step, until, within } from "../../rig/steps.mjs";
-import { echo, fragile, https, isCluster, nodes, pids, quiet, start, startAll } from "./processes.mjs";
-import { addresses } from "./services.mjs";
-import { end, play, share } from "./plays.mjs";
+import { expect, finish, step, until } from "../../rig/steps.mjs";
+import { echo, quiet } from "./players.mjs";
+import { end, play, playAll } from "./plays.mjs";
+import { given, givenPorts, startGame } from "./processes.mjs";
 
+/** Returns the index of the leader. */
 async function leader() {
-  return within(20_000, until(async () => {
-    for (const [index, address] of https.entries()) {
-      const status = await fetch(`http://${address}/status`).then((answer) => answer.json()).catch(() => null);
-      if (status?.raft?.role === "leader") return { index };
-    }
-    return null;
-  })).then(({ index }) => index);
+  const statusOf = (address) => fetch(`http://${address}/status`).then((answer) => answer.json()).catch(() => null);
+  const find = async () => (await Promise.all(given("HTTP").map(statusOf))).findIndex((status) => status?.raft?.role === "leader");
+  return (await expect("a leader", async () => (await find()) + 1, 20_000)) - 1;
 }
 
 async function killTheLeader() {
   const index = await leader();
-  const others = nodes.filter((_, n) => n !== index);
-  const [one, two] = [await start({ redis: others[0] }), await start({ redis: others[1] })];
+  const others = given("RESP").filter((_, n) => n !== index);
+  const [one, two] = [await startGame({ redis: others[0] }), await startGame({ redis: others[1] })];
   const game = await play([one, two], "before");
   const talking = { stop: false, count: 0 };
   const talk = (async () => {
@@ -30,7 +26,7 @@ async function killTheLeader() {
     }
   })();
   await step("kill: the leader is still the same one", async () => assert.equal(await leader(), index));
-  process.kill(pids[index], "SIGKILL");
+  process.kill(Number(given("PIDS")[index]), "SIGKILL");
   const killed = performance.now();
   await step("kill: new rooms can be made at both", async () => {
     const makers = [one, two].map(async (side) => {
@@ -59,16 +55,6 @@ async function killTheLeader() {
   await Promise.all([one.stop(), two.stop()]);
 }
 
-const sides = await startAll(2, addresses(nodes));
-const [one, two] = sides;
-await end(sides, "calm", await play(sides, "calm"));
-await share(sides, "calm");
-await step("calm: a process that leaves takes its rooms along", async () => {
-  const room = quiet(await one.client.create("game", { mode: "leaving" }));
-  fragile(room);
-  await one.stop();
-  await until(async () => (await two.ask("query", {})).every((listed) => listed.processId !== one.processId));
-});
-await Promise.all([one.stop(), two.stop()]);
-if (isCluster) await killTheLeader();
+await playAll(2, givenPorts());
+if (process.env.QUORATE_TEST_FLAVOUR === "quorate") await killTheLeader();
 finish();

@@ -3,21 +3,19 @@
 // Invariant: it runs in namespaces of its own, and each process is on a machine of its own.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { mkdtempSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { finish, step, until, within } from "../../rig/steps.mjs";
-import { start } from "./processes.mjs";
-import { startRedis } from "../../rig/launch.mjs";
+import { range } from "../../rig/figures.mjs";
+import { folder, startRedis } from "../../rig/launch.mjs";
 import { BRIDGE_IP, NAME, Network } from "../../rig/machines.mjs";
-import { closeAndAsk, crowd, leave, range } from "./seats-players.mjs";
+import { finish, step, until, within } from "../../rig/steps.mjs";
+import { startGame } from "./processes.mjs";
+import { closeAndAsk, crowd, leave } from "./seats-players.mjs";
 
 const [oldAddon, rounds = 2] = process.argv.slice(2);
 const [PLAYERS, SEATS] = [24, 4];
 /** Longer than a link, a session and a call of Colyseus last. */
 const FAULT_MS = 3_000;
-const OLD = { QUORATE_TEST_PACKAGE: "quorate-0.7.0", NAPI_RS_NATIVE_LIBRARY_PATH: oldAddon };
+const OLD = { NAPI_RS_NATIVE_LIBRARY_PATH: oldAddon };
 const LIGHT = { QUORATE_COPY: "never" };
 /** The variables of each process. `port` is a process with RedisPresence, on the machine of the first. */
 const FLEETS = {
@@ -26,7 +24,7 @@ const FLEETS = {
   mixed: [{}, OLD, {}, LIGHT, { ...OLD, ...LIGHT }, "port"],
 };
 
-const network = new Network(mkdtempSync(join(tmpdir(), "quorate-seats-")));
+const network = new Network(folder());
 await network.isUp;
 
 class Fleet {
@@ -50,25 +48,28 @@ class Fleet {
     if (variables === "port") [store, machine] = [{ redis: "127.0.0.1:6379" }, this.games[0].machine];
     if (!machine.holder) await machine.boot();
     if (!this.redis && variables !== "port") network.list(machine, true);
-    const env = { ...process.env, QUORATE_TEST_PACKAGE: "quorate", TMPDIR: machine.temporary, QUORATE_URL: this.url };
-    const place = { ...store, file: "rooms/seats.mjs", ip: machine.ip, enter: machine.enter };
-    const options = { env: { ...env, ...(variables !== "port" && variables) }, deadline: 90_000 };
-    this.games[slot] = Object.assign(await start(place, options), { machine });
+    const env = { QUORATE_URL: this.url, ...(variables !== "port" && variables) };
+    const release = env.NAPI_RS_NATIVE_LIBRARY_PATH && "quorate-0.7.0";
+    const place = { ...store, file: "rooms/seats.mjs", package: release };
+    this.games[slot] = await startGame(place, { machine, env, limitMs: 90_000 });
   }
 
   /** Waits until every process seats players again, and they all meet. */
   async settle() {
-    await until(async () => {
-      const { players, rooms, errors } = await crowd(this.games, this.games.length, { seats: 100 });
-      leave(players);
-      return errors.length === 0 && rooms.length === 1;
-    }, { everyMs: 500 });
+    await until(
+      async () => {
+        const { players, rooms, errors } = await crowd(this.games, this.games.length, { seats: 100 });
+        leave(players);
+        return errors.length === 0 && rooms.length === 1;
+      },
+      { everyMs: 500 },
+    );
     if (this.redis) return;
     await until(async () => (await this.games[0].ask("status")).voters.length === 3, { everyMs: 200 });
   }
 
   async stop() {
-    for (const { kill, machine } of this.games) (kill(), network.list(machine, false));
+    for (const game of this.games) (game.kill(), network.list(game.machine, false));
     await this.redis?.kill();
   }
 }
@@ -77,15 +78,14 @@ class Fleet {
 const EVENTS = {
   "no fault": async () => {},
   async kill(fleet, slot) {
-    const { kill, ended, machine } = fleet.games[slot];
-    kill();
-    await Promise.all([ended, sleep(FAULT_MS)]);
-    await fleet.launch(slot, machine);
+    const game = fleet.games[slot];
+    await Promise.all([game.kill(), sleep(FAULT_MS)]);
+    await fleet.launch(slot, game.machine);
   },
   async stall({ games }, slot) {
-    games[slot].signal("SIGSTOP");
+    games[slot].kill("SIGSTOP");
     await sleep(FAULT_MS);
-    games[slot].signal("SIGCONT");
+    games[slot].kill("SIGCONT");
   },
   async cut({ games }, slot) {
     const others = new Set(games.filter((_, at) => at !== slot).map(({ machine }) => machine));

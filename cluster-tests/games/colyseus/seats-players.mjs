@@ -1,10 +1,10 @@
 // The players of seats.mjs and seats-faults.mjs.
 import assert from "node:assert/strict";
-import { fragile, quiet } from "./processes.mjs";
+import { range } from "../../rig/figures.mjs";
+import { fragile, quiet } from "./players.mjs";
 
 let serial = 0;
 export const newCode = () => `code${serial++}`;
-export const range = (length) => Array.from({ length }, (_, at) => at);
 
 /** A new player asks a process for a seat. The room knows the player's name as `player`. */
 export async function enter(game, options, { name = "table", method = "joinOrCreate" } = {}) {

@@ -1,12 +1,13 @@
 // Who gets which seat in a healthy fleet with two light nodes, and in which order calls arrive: `node seats.mjs`.
 import assert from "node:assert/strict";
+import { range } from "../../rig/figures.mjs";
 import { finish, step, until } from "../../rig/steps.mjs";
-import { fragile, heard, quiet, start } from "./processes.mjs";
-import { embedded } from "./services.mjs";
-import { closeAndAsk, crowd, enter, leave, newCode, range } from "./seats-players.mjs";
+import { fragile, heard, quiet } from "./players.mjs";
+import { embedded, startGame } from "./processes.mjs";
+import { closeAndAsk, crowd, enter, leave, newCode } from "./seats-players.mjs";
 
 const place = { ...embedded().place(), file: "rooms/seats.mjs" };
-const launch = (copy) => start(place, { env: { ...process.env, QUORATE_COPY: copy } });
+const launch = (copy) => startGame(place, { env: { QUORATE_COPY: copy } });
 const games = [await launch(), ...(await Promise.all([launch(), launch()]))];
 games.push(...(await Promise.all([launch("never"), launch("never")])));
 const [replica, , other, light, otherLight] = games;
@@ -21,7 +22,7 @@ const areLinked = async () =>
   ).every(Boolean);
 /** Lets each process learn where the room is, as a game does before it calls one. */
 async function roomAt(game, options = {}) {
-  const { roomId } = await game.ask("createHere", options);
+  const { roomId } = await game.ask("create", "table", options);
   await askAll("matchMaker", "query", { roomId });
   return roomId;
 }
@@ -43,7 +44,7 @@ await check("a query sees the seat that has just filled a room", async () => {
   // Nothing has read counts so far, so the processes keep them out of the log after a few joins.
   leave((await crowd(games, 40)).players);
   const code = newCode();
-  const { roomId } = await light.ask("createHere", { code, seats: 1 });
+  const { roomId } = await light.ask("create", "table", { code, seats: 1 });
   const [{ clients, locked }] = await replica.ask("joinAndQuery", { code }, { roomId });
   assert.deepEqual({ clients, locked }, { clients: 1, locked: true });
 });
@@ -85,7 +86,7 @@ await check("nobody enters a room that was just locked or made private", async (
 
 await check("a listing that another process has changed keeps players out too", async () => {
   const code = newCode();
-  const { roomId } = await replica.ask("createHere", { code, seats: 100 });
+  const { roomId } = await replica.ask("create", "table", { code, seats: 100 });
   for (let count = 0; count < 2; count++) assert.equal((await enter(light, { code })).roomId, roomId);
   await other.ask("driver", "remove", roomId);
   await until(async () => (await enter(light, { code, seats: 100 })).roomId !== roomId);
@@ -102,7 +103,7 @@ await check("`join` finds a room that was just created, and creates none", async
   for (const game of games) {
     const code = newCode();
     await assert.rejects(enter(game, { code }, { method: "join" }), /no rooms found/);
-    const { roomId } = await other.ask("createHere", { code });
+    const { roomId } = await other.ask("create", "table", { code });
     assert.equal((await enter(game, { code }, { method: "join" })).roomId, roomId);
   }
 });
@@ -206,9 +207,9 @@ await check("a call runs once and is answered, although its process stops for lo
   await other.ask("events");
   const answer = replica.ask("call", roomId, "note", "once", 500);
   assert.deepEqual(await until(() => other.ask("events").then((events) => events.length > 0 && events)), ["once"]);
-  other.signal("SIGSTOP");
+  other.kill("SIGSTOP");
   const hasEnded = async () => !(await areLinkedWith(replica, other));
-  await until(hasEnded).finally(() => other.signal("SIGCONT"));
+  await until(hasEnded).finally(() => void other.kill("SIGCONT"));
   // The node fails the call if the stop has ended the session too.
   assert.match(await answer.catch((error) => error.message), /^once$|timed out/);
   await until(areLinked);

@@ -3,54 +3,37 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "@colyseus/sdk";
-import { finish, step, until, within } from "../../rig/steps.mjs";
-import { FORWARDING, Fleet, Player } from "./moving-fleet.mjs";
+import { finish, until, within } from "../../rig/steps.mjs";
+import { FORWARDING, end, isListed, play as playCase } from "./moving-fleet.mjs";
+import { Client, echo } from "./players.mjs";
 
-const PATIENCE_MS = 90_000;
 /** Without a life sign, a stopped process cannot be told from one that is cut off. */
 const NO_SIGN = { hangTimeoutMs: 0 };
 const SHORT_DRAIN = { attach: { drainSeconds: 3 }, reconnectSeconds: 30 };
 /** Longer than a seat is kept in these tests, unless the room moves. */
 const LONG_MS = 12_000;
 
-async function play(name, count, place, check) {
-  if (!name.includes(process.argv[2] ?? "")) return;
+const play = (name, count, place, check) => playCase(name, count, { reconnectSeconds: 2, ...place }, check);
+
+/** Creates a room in `owner`, with one player behind each of `entrances`. Each makes a move that no save has. */
+async function enter(fleet, owner, entrances, type = "game") {
+  const { roomId } = await owner.ask("create", type);
   const players = [];
-  let fleet;
-  /** Creates a room in `owner`, with one player behind each of `entrances`. Each makes a move that no save has. */
-  const enter = async (owner, entrances, type = "game") => {
-    const { roomId } = await owner.ask("create", type, {});
-    const own = [];
-    for (const entrance of entrances) {
-      for (const side of fleet.sides) side.isDown = side !== entrance;
-      own.push(await Player.enter(await fleet.listen(), "joinById", roomId, { name: "first" }));
-    }
-    for (const side of fleet.sides) side.isDown = false;
-    players.push(...own);
-    if (type === "game") await Promise.all(own.map((player) => player.hears()));
-    return own;
-  };
-  const run = async () => {
-    fleet = await Fleet.start(count, { reconnectSeconds: 2, ...place });
-    await check(fleet, enter, ...fleet.sides);
-  };
-  await step(
-    name,
-    () => within(PATIENCE_MS, run()).catch((error) => Promise.reject(new Error(`${error.stack}\n${fleet?.output()}`))),
-    2 * PATIENCE_MS,
-  );
-  players.forEach((player) => player.quit());
-  await fleet?.close();
+  for (const entrance of entrances) {
+    for (const side of fleet.sides) side.isDown = side !== entrance;
+    players.push(await fleet.enter(await fleet.balancer.listen(), "joinById", roomId, { name: "first" }));
+  }
+  for (const side of fleet.sides) side.isDown = false;
+  if (type === "game") await Promise.all(players.map((player) => player.hears()));
+  return players;
 }
 
 const mature = (players) => Promise.all(players.map((player) => player.mature()));
-const isListed = async (observer, side) => side.processId in (await observer.ask("hash", "colyseus:processes"));
 const isHalted = async (side) => (await side.ask("status")).node.state === "halted";
 
 function stop(...sides) {
-  for (const side of sides) Object.assign(side, { isDown: true }).signal("SIGSTOP");
-  return () => sides.forEach((side) => Object.assign(side, { isDown: false }).signal("SIGCONT"));
+  for (const side of sides) Object.assign(side, { isDown: true }).kill("SIGSTOP");
+  return () => sides.forEach((side) => Object.assign(side, { isDown: false }).kill("SIGCONT"));
 }
 
 function block(fleet, ...sides) {
@@ -67,11 +50,11 @@ async function playOn(fleet, owner, players) {
   assert.deepEqual(await fleet.sides[0].ask("hash", "left"), {});
 }
 
-await play("an owner that was stopped goes on from memory, with all its players", 3, {}, async (fleet, enter, a, b) => {
+await play("an owner that was stopped goes on from memory, with all its players", 3, {}, async (fleet, a, b) => {
   // The last player has only just joined, and would not reconnect yet.
-  const players = await enter(a, [a, b]);
+  const players = await enter(fleet, a, [a, b]);
   await mature(players);
-  players.push(...(await enter(a, [b])));
+  players.push(...(await enter(fleet, a, [b])));
   const resume = stop(a);
   await until(async () => !(await isListed(b, a)));
   await sleep(LONG_MS);
@@ -84,8 +67,8 @@ await play(
   "the rooms of a stopped owner move at once when it is killed",
   3,
   { reconnectSeconds: 30 },
-  async (fleet, enter, a, b) => {
-    const [player] = await enter(a, [b]);
+  async (fleet, a, b) => {
+    const [player] = await enter(fleet, a, [b]);
     await player.mature();
     stop(a);
     await until(async () => !(await isListed(b, a)));
@@ -94,30 +77,25 @@ await play(
   },
 );
 
-await play(
-  "rooms stay where they are when all processes hang",
-  2,
-  { hangTimeoutMs: 2_000 },
-  async (fleet, enter, a, b) => {
-    const [ofA, ofB] = [await enter(a, [a, b]), await enter(b, [a, b])];
-    await mature(ofB);
-    const wake = block(fleet, a, b);
-    await until(() => [a, b].every((side) => side.output().includes("the program hangs")));
-    wake();
-    await playOn(fleet, a, ofA);
-    await playOn(fleet, b, ofB);
-  },
-);
+await play("rooms stay where they are when all processes hang", 2, { hangTimeoutMs: 2_000 }, async (fleet, a, b) => {
+  const [ofA, ofB] = [await enter(fleet, a, [a, b]), await enter(fleet, b, [a, b])];
+  await mature(ofB);
+  const wake = block(fleet, a, b);
+  await until(() => [a, b].every((side) => side.output.includes("the program hangs")));
+  wake();
+  await playOn(fleet, a, ofA);
+  await playOn(fleet, b, ofB);
+});
 
 await play(
   "a room that cannot be saved outlives its owner's hang",
   2,
   { hangTimeoutMs: 2_000, file: "rooms/cards.mjs" },
-  async (fleet, _, a, b) => {
+  async (fleet, a, b) => {
     const { roomId } = await a.ask("create", "stuck");
     const room = await new Client(a.address).joinById(roomId);
     const wake = block(fleet, a);
-    await until(() => b.output().includes(`${roomId} is given up`));
+    await until(() => b.output.includes(`${roomId} is given up`));
     wake();
     const answer = new Promise((resolve) => room.onMessage("turned", resolve));
     await until(() => a.ask("saved", roomId));
@@ -129,8 +107,8 @@ await play(
 );
 
 for (const [how, place] of Object.entries({ passed: {}, forwarded: FORWARDING })) {
-  await play(`a ${how} player stays connected while its entrance is stopped`, 3, place, async (fleet, enter, a, b) => {
-    const players = await enter(a, [a, b]);
+  await play(`a ${how} player stays connected while its entrance is stopped`, 3, place, async (fleet, a, b) => {
+    const players = await enter(fleet, a, [a, b]);
     await mature(players);
     const resume = stop(b);
     await until(async () => !(await isListed(a, b)));
@@ -140,8 +118,8 @@ for (const [how, place] of Object.entries({ passed: {}, forwarded: FORWARDING })
     assert.deepEqual(players[1].pauses, []);
   });
 
-  await play(`a ${how} player stays in a plain room of a stopped process`, 3, place, async (fleet, enter, a, b) => {
-    const [player] = await enter(a, [b], "plain");
+  await play(`a ${how} player stays in a plain room of a stopped process`, 3, place, async (fleet, a, b) => {
+    const [player] = await enter(fleet, a, [b], "plain");
     await player.mature();
     const resume = stop(a);
     await until(async () => !(await isListed(b, a)));
@@ -152,7 +130,7 @@ for (const [how, place] of Object.entries({ passed: {}, forwarded: FORWARDING })
   });
 }
 
-await play("friends wait for the room of a stopped process, and others do not", 3, {}, async (fleet, _, a, b) => {
+await play("friends wait for the room of a stopped process, and others do not", 3, {}, async (fleet, a, b) => {
   const { roomId } = await a.ask("create", "party", { code: "abc" });
   const rooms = [await a.client.joinById(roomId)];
   const resume = stop(a);
@@ -170,35 +148,27 @@ await play("friends wait for the room of a stopped process, and others do not", 
   await Promise.all(rooms.map((room) => room.leave()));
 });
 
-await play(
-  "a room that cannot move is found after a short stop, with its new player",
-  3,
-  {},
-  async (fleet, enter, a, b) => {
-    const [player] = await enter(a, [b], "plain");
-    const resume = stop(a);
-    await until(async () => !(await isListed(b, a)));
-    const friend = b.client.joinById(player.room.roomId);
-    await sleep(500);
-    resume();
-    assert.equal((await friend).roomId, player.room.roomId);
-    assert.ok(player.isBack);
-    const echo = new Promise((resolve) => player.room.onMessage("echo", resolve));
-    player.room.send("echo", "back");
-    assert.equal(await echo, "back");
-  },
-);
+await play("a room that cannot move is found after a short stop, with its new player", 3, {}, async (fleet, a, b) => {
+  const [player] = await enter(fleet, a, [b], "plain");
+  const resume = stop(a);
+  await until(async () => !(await isListed(b, a)));
+  const friend = b.client.joinById(player.room.roomId);
+  await sleep(500);
+  resume();
+  assert.equal((await friend).roomId, player.room.roomId);
+  assert.ok(player.isBack);
+  await echo(player.room, "back");
+});
 
 await play(
   "friends find their room as soon as its only process listens again",
   1,
   { reconnectSeconds: 30 },
-  async (fleet, _, a) => {
+  async (fleet, a) => {
     const { roomId } = await a.ask("create", "party", { code: "abc" });
     const first = await a.client.joinById(roomId);
     await until(async () => (await a.ask("saves", roomId)) >= 2);
-    a.kill();
-    await a.ended;
+    await a.kill();
     const { client } = await fleet.add();
     const friends = await Promise.all([client.joinById(roomId), client.joinOrCreate("party", { code: "abc" })]);
     assert.deepEqual(
@@ -209,8 +179,8 @@ await play(
   },
 );
 
-await play("a join in flight survives the end of a stopped owner's session", 3, {}, async (fleet, enter, a, b) => {
-  const [player] = await enter(a, [a]);
+await play("a join in flight survives the end of a stopped owner's session", 3, {}, async (fleet, a, b) => {
+  const [player] = await enter(fleet, a, [a]);
   const resume = stop(a);
   // The join begins while the room is still listed, but late enough that Colyseus' own timeout is not the first.
   await sleep(1_000);
@@ -221,20 +191,20 @@ await play("a join in flight survives the end of a stopped owner's session", 3, 
   assert.equal((await friend).roomId, player.room.roomId);
 });
 
-await play("players notice nothing while the other voters are stopped", 3, {}, async (fleet, enter, a, b, c) => {
-  const [player] = await enter(a, [a]);
+await play("players notice nothing while the other voters are stopped", 3, {}, async (fleet, a, b, c) => {
+  const [player] = await enter(fleet, a, [a]);
   await player.mature();
   const resume = stop(b, c);
   await until(() => isHalted(a));
   const friend = a.client.joinById(player.room.roomId, { name: "friend" });
-  for (const end = performance.now() + LONG_MS; performance.now() < end; await sleep(100)) await player.ask("ping");
+  for (const last = performance.now() + LONG_MS; performance.now() < last; await sleep(100)) await player.ask("ping");
   resume();
   await playOn(fleet, a, [player]);
   assert.deepEqual([player.pauses, (await friend).roomId], [[], player.room.roomId]);
 });
 
-await play("an outage pauses a match, and the game's hooks see nothing", 3, NO_SIGN, async (fleet, enter, a, b, c) => {
-  const [player] = await enter(a, [a]);
+await play("an outage pauses a match, and the game's hooks see nothing", 3, NO_SIGN, async (fleet, a, b, c) => {
+  const [player] = await enter(fleet, a, [a]);
   // Without the holds, these attempts would be used up in less than two seconds.
   Object.assign(player.room.reconnection, { maxRetries: 4, maxDelay: 200 });
   await player.mature();
@@ -246,8 +216,8 @@ await play("an outage pauses a match, and the game's hooks see nothing", 3, NO_S
   assert.equal((await player.ask("truth")).drops, 0);
 });
 
-await play("a seat does not expire during an outage", 3, NO_SIGN, async (fleet, enter, a, b, c) => {
-  const players = await enter(a, [a, b]);
+await play("a seat does not expire during an outage", 3, NO_SIGN, async (fleet, a, b, c) => {
+  const players = await enter(fleet, a, [a, b]);
   await mature(players);
   const resume = stop(b, c);
   fleet.markDown(b);
@@ -257,31 +227,24 @@ await play("a seat does not expire during an outage", 3, NO_SIGN, async (fleet, 
   await playOn(fleet, a, players);
 });
 
-await play("SIGTERM during an outage leaves the match to the others", 3, SHORT_DRAIN, async (fleet, enter, a, b, c) => {
-  const [player] = await enter(a, [a]);
+await play("SIGTERM during an outage leaves the match to the others", 3, SHORT_DRAIN, async (fleet, a, b, c) => {
+  const [player] = await enter(fleet, a, [a]);
   await Promise.all([player.ask("save"), player.mature()]);
   const resume = stop(b, c);
-  a.signal("SIGTERM");
-  assert.equal((await a.ended).code, 0);
+  await end(a);
   resume();
-  await until(() => player.isBack && player.pauses.length > 0);
+  await player.comesBack();
   await playOn(fleet, fleet.byPid((await player.ask("truth")).pid), [player]);
 });
 
-await play(
-  "SIGTERM loses no match to a successor that blocks meanwhile",
-  2,
-  SHORT_DRAIN,
-  async (fleet, enter, a, b) => {
-    const [player] = await enter(a, [a]);
-    await player.mature();
-    const wake = block(fleet, b);
-    a.signal("SIGTERM");
-    assert.equal((await a.ended).code, 0);
-    wake();
-    await until(() => player.isBack && player.pauses.length > 0);
-    await playOn(fleet, b, [player]);
-  },
-);
+await play("SIGTERM loses no match to a successor that blocks meanwhile", 2, SHORT_DRAIN, async (fleet, a, b) => {
+  const [player] = await enter(fleet, a, [a]);
+  await player.mature();
+  const wake = block(fleet, b);
+  await end(a);
+  wake();
+  await player.comesBack();
+  await playOn(fleet, b, [player]);
+});
 
 finish();

@@ -1,19 +1,17 @@
-// A game with movable rooms in the tools of its developers, and in trouble: `node tools.mjs DEPLOY_GAME_FOLDER [part of a name]`.
-// Each step writes a small project beside this file, so that it finds the packages. Invariant: nothing outlives its step.
+// A game with movable rooms in the tools of its developers, and in trouble: `node tools.mjs [part of a name]`.
+// Each step writes a small project in the current folder, so that it finds the packages. Invariant: nothing outlives its step.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "@colyseus/sdk";
+import { exitOnSignals, freePort, newFolder, Program } from "../../rig/launch.mjs";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { fragile, heard } from "./harness.mjs";
-import { freePort } from "../../rig/launch.mjs";
+import { Client, fragile, heard } from "./players.mjs";
 
-const [deployFolder, only = ""] = process.argv.slice(2);
+const only = process.argv[2] ?? "";
+exitOnSignals();
 
 // Vite's own addon would obey this variable too.
 copyFileSync(process.env.NAPI_RS_NATIVE_LIBRARY_PATH, "node_modules/quorate/quorate.linux-x64-gnu.node");
@@ -57,7 +55,7 @@ const whenRestored = ({ roomId }, code) => `
 /** A project with a port, and a cluster that only its own processes are in. */
 class Project {
   folder = resolve(mkdtempSync("project-"));
-  meeting = mkdtempSync(join(tmpdir(), "quorate-tools-"));
+  meeting = newFolder();
   children = [];
   rooms = [];
 
@@ -65,18 +63,17 @@ class Project {
     writeFileSync(join(this.folder, name), text);
   }
 
-  /** Runs Node.js. `says` waits for a line of its output, and `ended` gives its exit code. */
+  /** Runs Node.js. */
   run(words, env = {}) {
-    env = { ...process.env, PORT: this.port, QUORATE_RENDEZVOUS: this.meeting, PM2_HOME: this.meeting, ...env };
-    const child = spawn(process.execPath, words, { cwd: this.folder, env });
-    this.children.push(child);
-    Object.assign(child, { output: "", ended: once(child, "close").then(([code]) => ((child.isOver = true), code)) });
-    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (child.output += text));
-    child.says = async (pattern) => {
-      await until(() => child.isOver || pattern.test(child.output));
-      assert.match(child.output, pattern);
-      return child;
-    };
+    env = { PORT: this.port, QUORATE_RENDEZVOUS: this.meeting, PM2_HOME: this.meeting, ...env };
+    this.children.push(new Program([process.execPath, ...words], { cwd: this.folder, env }));
+    return this.children.at(-1);
+  }
+
+  /** Runs Node.js, and waits until its output matches. */
+  async start(words, env = {}, pattern = /listens/) {
+    const child = this.run(words, env);
+    await child.says(pattern);
     return child;
   }
 
@@ -88,8 +85,8 @@ class Project {
 
   async close() {
     this.rooms.forEach(fragile);
-    await Promise.all(this.children.map((child) => (child.kill("SIGKILL"), child.ended)));
-    for (const path of [this.folder, this.meeting]) rmSync(path, { recursive: true, force: true, maxRetries: 5 });
+    await Promise.all(this.children.map((child) => child.kill()));
+    rmSync(this.folder, { recursive: true, force: true, maxRetries: 5 });
   }
 }
 
@@ -119,7 +116,7 @@ await inProject("under Vite the game runs and reloads, with one line in the log"
     const server = { port: ${project.port}, host: "127.0.0.1" };
     export default { cacheDir: "cache", server, plugins: [colyseus({ serverEntry: "/game.mjs" })] };`,
   );
-  const vite = await project.run([resolve("node_modules/vite/bin/vite.js")]).says(/Server ready/);
+  const vite = await project.start([resolve("node_modules/vite/bin/vite.js")], {}, /Server ready/);
   assert.deepEqual(await add(await project.join()), { count: 1, release: 1 });
   project.write("game.mjs", game({ release: 2, last: "" }));
   await vite.says(/Server code reloaded/);
@@ -129,13 +126,13 @@ await inProject("under Vite the game runs and reloads, with one line in the log"
 
 await inProject("in devMode Colyseus restores a room after a restart", async (project) => {
   project.write("game.mjs", game({ options: "devMode: true" }));
-  const first = await project.run(["game.mjs"]).says(/listens/);
+  const first = await project.start(["game.mjs"]);
   const room = await project.join();
   room.reconnection.minUptime = 0;
   await add(room);
   const back = new Promise((resolve) => room.onReconnect(resolve));
   first.kill("SIGTERM");
-  await first.ended;
+  await first.finished;
   const second = project.run(["game.mjs"]);
   await back;
   assert.equal((await add(room)).release, 1);
@@ -155,14 +152,14 @@ await inProject("a suite of tests ends its rooms, and the next one has none", as
     console.log("rooms: " + (await matchMaker.query()).length);
     await second.shutdown();`;
   project.write("game.test.mjs", game({ last }));
-  const suite = await project.run(["game.test.mjs"]).says(/rooms: \d/);
+  const suite = await project.start(["game.test.mjs"], {}, /rooms: \d/);
   assert.match(suite.output, /disposed[^]*left with 4001[^]*rooms: 1/);
   assert.deepEqual(warnings(suite), []);
 });
 
 await inProject("the last process saves a room for the next start, and ends one that cannot move", async (project) => {
   project.write("game.mjs", game({ create: "if (options.isStuck) this.stuck = new WeakRef(this);" }));
-  const first = await project.run(["game.mjs"]).says(/listens/);
+  const first = await project.start(["game.mjs"]);
   const client = new Client(`http://127.0.0.1:${project.port}`);
   const stuck = await client.create("game", { isStuck: true });
   const room = fragile(await project.join());
@@ -170,9 +167,9 @@ await inProject("the last process saves a room for the next start, and ends one 
   const left = [stuck, room].map((one) => new Promise((resolve) => one.onLeave(resolve)));
   first.kill("SIGINT");
   assert.equal((await Promise.all(left))[0], 4001);
-  assert.equal(await first.ended, 0);
+  assert.equal(await first.finished, 0);
   assert.doesNotMatch(first.output, /finishes here/);
-  await project.run(["game.mjs"]).says(/listens/);
+  await project.start(["game.mjs"]);
   // The process restores its rooms after it has begun to listen.
   const back = fragile(await until(() => client.reconnect(room.reconnectionToken).catch(() => undefined)));
   assert.deepEqual(await add(back), { count: 2, release: 1 });
@@ -180,26 +177,26 @@ await inProject("the last process saves a room for the next start, and ends one 
 
 await inProject("a room outlives restarts that follow each other before its player is back", async (project) => {
   project.write("game.mjs", game());
-  const first = await project.run(["game.mjs"]).says(/listens/);
+  const first = await project.start(["game.mjs"]);
   const room = fragile(await project.join());
   await add(room);
   first.kill("SIGINT");
-  await first.ended;
+  await first.finished;
   project.write("hasty.mjs", whenRestored(room, 'process.kill(process.pid, "SIGINT");'));
   const hasty = project.run(["hasty.mjs"]);
-  assert.equal(await hasty.ended, 0);
+  assert.equal(await hasty.finished, 0);
   assert.doesNotMatch(hasty.output, /disposed/);
   // A new room waits for its first player before it can be disposed. A restored one has had them.
   project.write("ending.mjs", whenRestored(room, 'await room.disconnect(); console.log("ended at", room.count);'));
-  await project.run(["ending.mjs"], { COLYSEUS_SEAT_RESERVATION_TIME: 3600 }).says(/ended at 1/);
+  await project.start(["ending.mjs"], { COLYSEUS_SEAT_RESERVATION_TIME: 3600 }, /ended at 1/);
 });
 
 await inProject("a room stays in a process that stands at a breakpoint", async (project) => {
   project.write("game.mjs", game());
-  const debugged = await project.run(["--inspect=127.0.0.1:0", "game.mjs"]).says(/listens/);
+  const debugged = await project.start(["--inspect=127.0.0.1:0", "game.mjs"]);
   const room = await project.join();
   await add(room);
-  await project.run(["game.mjs"], { PORT: await freePort() }).says(/listens/);
+  await project.start(["game.mjs"], { PORT: await freePort() });
   const session = new WebSocket(/ws:\S+/.exec(debugged.output)[0]);
   const events = [];
   session.onmessage = ({ data }) => events.push(JSON.parse(data));
@@ -234,8 +231,8 @@ await inProject("rooms whose onCreate waits hold no other join up", async (proje
   );
   // The slow rooms never come, so no deadline may end them either.
   const env = { COLYSEUS_PRESENCE_SHORT_TIMEOUT: 600_000 };
-  await project.run(["game.mjs"], { ...env, PORT: await freePort() }).says(/listens/);
-  assert.match((await project.run(["game.mjs"], { ...env, ASKS: 1 }).says(/got /)).output, /got a seat/);
+  await project.start(["game.mjs"], { ...env, PORT: await freePort() });
+  assert.match((await project.start(["game.mjs"], { ...env, ASKS: 1 }, /got /)).output, /got a seat/);
 });
 
 await inProject(
@@ -252,14 +249,13 @@ await inProject(
       const { code, error } = await reply.json();
       return [reply.status, code, error.split(" ")[0]];
     };
-    await project.run(["game.mjs"]).says(/listens/);
+    await project.start(["game.mjs"]);
     assert.deepEqual(await post(), [500, 500, "WRONGTYPE"]);
     const others = [];
-    for (const PORT of [await freePort(), await freePort()])
-      others.push(await project.run(["game.mjs"], { PORT }).says(/listens/));
+    for (const PORT of [await freePort(), await freePort()]) others.push(await project.start(["game.mjs"], { PORT }));
     await until(async () => {
       const status = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), "status", "--json"]);
-      return (await status.ended) === 0 && JSON.parse(status.output).voters.length === 3;
+      return (await status.finished) === 0 && JSON.parse(status.output).voters.length === 3;
     });
     for (const other of others) other.kill("SIGSTOP");
     await sleep(3_000);
@@ -273,7 +269,7 @@ await inProject("an unknown line of Colyseus is named at the start", async (proj
   project.beforeClose = () => writeFileSync(path, original);
   writeFileSync(path, JSON.stringify({ ...JSON.parse(original), version: "0.99.0" }));
   project.write("game.mjs", game().replace("attach(server);", "").replace("movable(Game)", "Game"));
-  const server = await project.run(["game.mjs"]).says(/listens/);
+  const server = await project.start(["game.mjs"]);
   await server.says(/QuorateWarning: quorate is made for Colyseus 0.15 to .* @colyseus\/core 0.99.0/);
 });
 
@@ -293,7 +289,7 @@ const releaseOf = (source, release) => `
 /** Writes both releases, starts the old one, and enters a room of each type. */
 async function startOld(project, source, names, env) {
   for (const [release, file] of ["old.mjs", "new.mjs"].entries()) project.write(file, releaseOf(source, release));
-  const old = await project.run(["old.mjs"], env).says(/listens/);
+  const old = await project.start(["old.mjs"], env);
   const rooms = {};
   for (const name of names) rooms[name] = await project.join("create", name);
   return { old, rooms };
@@ -373,12 +369,12 @@ await inProject("a release changes the schema, callbacks, timers and loaded data
     "lobby",
   ]);
   for (const room of Object.values(rooms)) await add(room);
-  const next = await project.run(["new.mjs"], { PORT: await freePort() }).says(/listens/);
+  const next = await project.start(["new.mjs"], { PORT: await freePort() });
   old.kill("SIGTERM");
-  assert.equal(await old.ended, 0);
+  assert.equal(await old.finished, 0);
   assert.deepEqual(warnings(old), []);
   // There is no balancer, so the players return through a third process on the old port.
-  await project.run(["new.mjs"]).says(/listens/);
+  await project.start(["new.mjs"]);
   const [byDate, byOrigin, byRoom, ...byOthers] = await add(rooms.clocks);
   assert.ok(Math.abs(byOrigin - byDate) < 100, `${byOrigin} ms by timeOrigin, and ${byDate} ms by the date`);
   // The old process is older than the room, which is 5 s old. So a clock of the new process would be further off.
@@ -418,7 +414,7 @@ await inProject("a rehearsal lists all differences, but no removed field without
     const ROOMS = { trimmed: [Trimmed, { state: Table }], changed: [Changed, { state: Purse }] };`;
   await startOld(project, source, ["trimmed", "changed"]);
   const command = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), "rehearse", "new.mjs", "--seconds=0"]);
-  assert.equal(await command.ended, 1, command.output);
+  assert.equal(await command.finished, 1, command.output);
   assert.match(command.output, /1 room of 'trimmed' would move/);
   for (const name of ["coins", "round", "bets", "Pet"]) assert.match(command.output, new RegExp(`name === "${name}"`));
 });
@@ -434,15 +430,14 @@ await inProject("a refused room plays through the grace period, and is offered t
     const ROOMS = { game: [Game] };`;
   const { old, rooms } = await startOld(project, source, ["game"], { QUORATE_GRACE_SECONDS: 24 });
   const others = [];
-  for (let count = 0; count < 2; count++)
-    others.push(await project.run(["new.mjs"], { PORT: await freePort() }).says(/listens/));
+  for (let count = 0; count < 2; count++) others.push(await project.start(["new.mjs"], { PORT: await freePort() }));
   old.kill("SIGTERM");
   await old.says(/this.coins is no longer used/);
   const offers = () => others.flatMap(({ output }) => output.match(/offered/g) ?? []).length;
   // The last offer comes 5 s before the end, which would otherwise be 12 s after the signal.
   await until(() => offers() === 2);
   assert.equal(await add(rooms.game), 1);
-  assert.equal(await old.ended, 0);
+  assert.equal(await old.finished, 0);
   assert.match(old.output, /disposed after 2/);
   assert.equal(offers(), 2);
 });
@@ -468,7 +463,7 @@ await inProject("a rehearsal tries a release on the rooms of the fleet, and of a
   await add(rooms.renamed);
   const quorate = async (code, ...words) => {
     const command = project.run([resolve("node_modules/quorate/bin/quorate.cjs"), ...words]);
-    assert.equal(await command.ended, code, command.output);
+    assert.equal(await command.finished, code, command.output);
     return command.output;
   };
   assert.match(await quorate(0, "rehearse", "old.mjs", "--seconds", "0.2"), /every movable room would move/);
@@ -481,11 +476,11 @@ await inProject("a rehearsal tries a release on the rooms of the fleet, and of a
   assert.deepEqual([calls, await add(rooms.good), warnings(old)], [0, 1, []]);
   await quorate(0, "backup", "--cluster", "tools", "game.backup");
   old.kill("SIGTERM");
-  await old.ended;
+  await old.finished;
   assert.match(await quorate(1, "rehearse", "new.mjs", "--backup", "game.backup"), /2 of 4 rooms would end or break/);
   assert.match(await quorate(2, "rehearse", "new.mjs", "--backup", "old.mjs"), /the backup cannot be opened/);
   assert.match(await quorate(2, "rehearse", "new.mjs"), /no running fleet has answered/);
-  await project.run(["old.mjs"]).says(/listens/);
+  await project.start(["old.mjs"]);
   assert.equal(await add(rooms.good), 2);
 });
 
@@ -494,13 +489,13 @@ await inProject("PM2's processes share the port, and a broken release stops at t
   const options = `express: (app) => void app.get("/pid", (_, reply) => reply.set("connection", "close").json(process.pid))`;
   const release = (number, first = "") => project.write("game.mjs", first + game({ release: number, options, last }));
   for (const name of ["ecosystem.config.cjs", "pm2-deploy.mjs"])
-    copyFileSync(join(deployFolder, name), join(project.folder, name));
+    copyFileSync(join("deploy/game", name), join(project.folder, name));
   const quiet = { PM2_DISCRETE_MODE: "true", PM2_DISABLE_VERSION_CHECK: "true", WATCH_SECONDS: 2 };
-  const pm2 = (...words) => project.run([resolve("node_modules/pm2/bin/pm2"), ...words], quiet).ended;
+  const pm2 = (...words) => project.run([resolve("node_modules/pm2/bin/pm2"), ...words], quiet).finished;
   project.beforeClose = () => pm2("kill");
   const deploy = async (code, pattern, ...flags) => {
     const script = project.run(["pm2-deploy.mjs", "game", ...flags], quiet);
-    assert.equal(await script.ended, code, script.output);
+    assert.equal(await script.finished, code, script.output);
     assert.match(script.output, pattern);
   };
   const pids = new Set();

@@ -1,26 +1,30 @@
-// Upgrades a fleet of 0.4.0 while players join, rolls it back, upgrades it again, and raises its feature level.
+// Upgrades a fleet of the last release while players join, rolls it back, upgrades it again, and raises its feature level.
 // Usage: node upgrade.mjs OLD_ADDON. No join may fail, and every query must see the true count of clients.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { finish, step, until, within } from "../../rig/steps.mjs";
-import { fragile, quiet, start } from "./processes.mjs";
-import { embedded } from "./services.mjs";
+import { fragile, quiet } from "./players.mjs";
+import { embedded, startGame } from "./processes.mjs";
 
 const PROCESSES = 4;
+/** Until its last deploy, the fleet stays below the level of deferred counts. */
+const config = "[cluster]\nfeature_level_max = 4";
 const RELEASES = {
-  old: { QUORATE_TEST_PACKAGE: "quorate-0.4.0", NAPI_RS_NATIVE_LIBRARY_PATH: process.argv[2] },
-  new: { QUORATE_TEST_PACKAGE: "quorate" },
+  old: { package: "quorate-0.7.0", env: { NAPI_RS_NATIVE_LIBRARY_PATH: process.argv[2] }, config },
+  new: { config },
+  unlimited: {},
 };
-const place = embedded().place();
+const { cluster } = embedded().place();
 const games = [];
 let launched = 0;
 
 // Starts a process with one room, which one player keeps open. The last slot has a light node.
 async function launch(release, slot) {
-  const env = { ...process.env, ...RELEASES[release], QUORATE_COPY: slot === PROCESSES - 1 ? "never" : undefined };
-  const game = await start(place, { env, deadline: 90_000 });
+  const { package: name, env, config } = RELEASES[release];
+  const options = { env: { ...env, QUORATE_COPY: slot === PROCESSES - 1 ? "never" : undefined }, limitMs: 90_000 };
+  const game = await startGame({ package: name, cluster: { ...cluster, config } }, options);
   game.mode = `room${launched++}`;
-  game.roomId = (await game.ask("createHere", "game", { mode: game.mode })).roomId;
+  game.roomId = (await game.ask("create", "game", { mode: game.mode })).roomId;
   fragile(quiet(await game.client.joinById(game.roomId)));
   return game;
 }
@@ -70,7 +74,7 @@ async function rollOut(release) {
 }
 
 async function raiseLevel() {
-  await games[0].ask("command", "QUORATE.UPGRADE");
+  await games[0].ask("node", "command", "QUORATE.UPGRADE");
   assert.equal(await level(), 5);
   // Owners defer their counts only after a while without a reader, so no query is made until one has.
   const isDeferred = async (owner) => {
@@ -84,6 +88,6 @@ async function raiseLevel() {
 for (let slot = 0; slot < PROCESSES; slot++) games.push(await launch("old", slot));
 await step("the upgrade", () => rollOut("new"), 300_000);
 await step("the rollback", () => rollOut("old"), 300_000);
-await step("the second upgrade", () => rollOut("new"), 300_000);
+await step("the second upgrade", () => rollOut("unlimited"), 300_000);
 await step("at the new level, counts are deferred and still read exactly", raiseLevel, 200_000);
 finish();

@@ -4,9 +4,9 @@
 import assert from "node:assert/strict";
 import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "@colyseus/sdk";
 import { finish, step, until } from "../../rig/steps.mjs";
-import { Fleet, MIN_UPTIME_MS } from "./moving-fleet.mjs";
+import { Fleet } from "./moving-fleet.mjs";
+import { Client, MIN_UPTIME_MS, fragile } from "./players.mjs";
 
 const SAVE_EVERY_MS = 200;
 /** A restored clock may lack what has passed since the last tick before the save. */
@@ -17,11 +17,11 @@ const seed = Number(process.argv[3] ?? randomInt(2 ** 31));
 let state = seed;
 const pick = (list) => list[((state = (Math.imul(state, 1103515245) + 12345) >>> 0) >>> 8) % list.length];
 
-const fleet = await Fleet.start(3, { file: "rooms/waiting.mjs", saveEveryMs: SAVE_EVERY_MS });
+const fleet = await new Fleet({ file: "rooms/waiting.mjs", saveEveryMs: SAVE_EVERY_MS }).start(3);
 const choices = await fleet.sides[0].ask("choices");
 
 async function ownerOf({ roomId }) {
-  for (const side of fleet.sides) if (await side.ask("has", roomId).catch(() => false)) return side;
+  for (const side of fleet.sides) if (await side.ask("owns", roomId).catch(() => false)) return side;
 }
 
 /**
@@ -35,7 +35,7 @@ async function passRounds(side) {
 }
 
 async function open(side, type, place) {
-  const room = { roomId: await side.ask("create", type), place };
+  const room = { roomId: (await side.ask("create", type)).roomId, place };
   room.player = await new Client(fleet.address).joinById(room.roomId);
   return room;
 }
@@ -60,8 +60,7 @@ async function playRound() {
   const all = [...rooms, untouched];
   for (const room of all) room.times = await side.ask("times", room.roomId);
   await passRounds(side);
-  side.kill();
-  await side.ended;
+  await side.kill();
 
   for (const room of all) {
     const { roomId, place, route } = room;
@@ -72,11 +71,10 @@ async function playRound() {
     assert.ok(timerMs >= room.times[1] - TICK_MAX_MS, `a timer went back from ${room.times[1]} to ${timerMs}`);
     assert.ok(timerMs <= clockMs, `a timer is at ${timerMs}, ahead of its clock at ${clockMs}`);
   }
-  for (const { player } of all) Object.assign(player.reconnection, { enabled: false, maxRetries: 0 });
-  await fleet.add();
-  await fleet.whole();
+  for (const { player } of all) fragile(player);
+  await fleet.grow();
   // Each crash of a room without `holdOutput` gets that one warning.
-  assert.doesNotMatch(fleet.output(), /(?<!MESSAGES_NOT_UNDONE\] )QuorateWarning/);
+  assert.doesNotMatch(fleet.output, /(?<!MESSAGES_NOT_UNDONE\] )QuorateWarning/);
   return `${rooms.length} changes`;
 }
 
@@ -87,10 +85,9 @@ await step(
   "a timer of Node.js keeps its place on the room's clock",
   async () => {
     const [side] = fleet.sides;
-    const room = { roomId: await side.ask("create", "alarm", { ms: ALARM_MS }) };
+    const room = await side.ask("create", "alarm", { ms: ALARM_MS });
     await until(async () => (await side.ask("times", room.roomId))[0] > ALARM_MS / 2);
-    side.kill();
-    await side.ended;
+    await side.kill();
     const owner = await until(() => ownerOf(room));
     const rangAfterMs = await until(async () => (await owner.ask("times", room.roomId))[2]);
     assert.ok(Math.abs(rangAfterMs - ALARM_MS) < ALARM_MS / 4, `it rang at ${rangAfterMs} ms`);

@@ -8,7 +8,7 @@ import { createAdapter } from "@socket.io/redis-adapter";
 import { Server } from "socket.io";
 import { io } from "socket.io-client";
 import { until } from "../../rig/steps.mjs";
-import { start } from "../../games/colyseus/processes.mjs";
+import { startGame } from "../../games/colyseus/processes.mjs";
 import { connect } from "./servers.mjs";
 
 export class Fleet {
@@ -42,7 +42,7 @@ export class Fleet {
       const listed = (await member.game.ask("query", { name: "game" })).map((room) => room.roomId);
       for (const other of this.members) {
         assert.ok(listed.includes(other.roomId), "a room is not listed");
-        await member.game.ask("call", other.roomId, "addScore", [0]);
+        await member.game.ask("call", other.roomId, "addScore", 0);
         const next = other.sent + 1;
         await until(() => this.errors.length || ["plain", "socket"].every((way) => member.heard.get(`${way} ${other.name}`) >= next));
       }
@@ -97,7 +97,7 @@ class Member {
   }
 
   async start() {
-    this.game = await start({ redis: `127.0.0.1:${this.port}` });
+    this.game = await startGame({ redis: `127.0.0.1:${this.port}` });
     // A player keeps the room open. Colyseus chooses its process, and an idle one comes first.
     this.room = await until(async () => {
       const room = await this.game.client.create("game");
@@ -123,7 +123,7 @@ class Member {
     });
     this.repeat(async () => {
       // The youngest member outlives this one.
-      await Promise.all([this.game.ask("call", (this.fleet.members.at(-1) ?? this).roomId, "addScore", [1]), pause(20)]);
+      await Promise.all([this.game.ask("call", (this.fleet.members.at(-1) ?? this).roomId, "addScore", 1), pause(20)]);
       this.fleet.calls++;
     });
   }

@@ -1,19 +1,19 @@
 // One process of a game whose rooms move, as PM2 starts it. All processes share one port.
 // `developer.mjs` has the checks.
 import { existsSync } from "node:fs";
-import { Room, Server } from "@colyseus/core";
-import { WebSocketTransport } from "@colyseus/ws-transport";
-import { ClusterDriver, ClusterPresence } from "quorate";
+import { Room, matchMaker } from "@colyseus/core";
 import { attach, movable } from "quorate/colyseus";
-
-const presence = new ClusterPresence({ host: "games-1" });
+import { newServer, serve } from "../../games/colyseus/server.mjs";
 
 class Arena extends Room {
   maxClients = 4;
 
   onCreate() {
     this.onMessage("hit", (client) =>
-      Promise.allSettled([presence.hincrby("hits", client.sessionId, 1), presence.publish("hits", this.roomId)]),
+      Promise.allSettled([
+        this.presence.hincrby("hits", client.sessionId, 1),
+        this.presence.publish("hits", this.roomId),
+      ]),
     );
     this.onMessage("hang", (_client, file) => {
       while (existsSync(file));
@@ -25,15 +25,9 @@ class Duel extends Arena {
   maxClients = 2;
 }
 
-const server = new Server({
-  greet: false,
-  transport: new WebSocketTransport(),
-  presence,
-  driver: new ClusterDriver(presence),
-});
+const server = await newServer();
 server.define("arena", movable(Arena));
 server.define("duel", movable(Duel));
 attach(server);
-await presence.subscribe("hits", () => {});
-await server.listen(Number(process.env.GAME_PORT), "127.0.0.1");
-process.send?.("ready");
+await matchMaker.presence.subscribe("hits", () => {});
+await serve(server);

@@ -2,40 +2,27 @@
 // With a folder, screenshots go there. The game is `arena.mjs`.
 // Invariant: PM2 and its processes end with the test.
 import assert from "node:assert/strict";
-import { execFile, execFileSync } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { execFileSync } from "node:child_process";
+import { rmSync, writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
-import { promisify } from "node:util";
 import { Client } from "@colyseus/sdk";
 import { launch, picture, says } from "../../rig/browser.mjs";
-import { freePort, startNode } from "../../rig/launch.mjs";
+import { exitOnSignals, folder, freePort, startNode } from "../../rig/launch.mjs";
+import { Pm2 } from "../../rig/pm2.mjs";
 
 const [shots] = process.argv.slice(2);
-const PM2 = "node_modules/pm2/bin/pm2";
-const scratch = mkdtempSync(`${tmpdir()}/quorate-page-`);
+const scratch = folder();
 const GAME_PORT = await freePort();
 const keygen = ["keygen", "--url", `127.0.0.1:${await freePort()}/my-game`];
 const QUORATE_URL = execFileSync(process.env.QUORATE_BIN, keygen, { encoding: "utf8" }).trim();
-const env = {
-  ...process.env,
-  GAME_PORT,
-  QUORATE_URL,
-  QUORATE_LOG: "error",
-  PM2_HOME: `${scratch}/pm2`,
-  QUORATE_RENDEZVOUS: `${scratch}/meeting`,
-};
-const pm2 = (...words) => promisify(execFile)(process.execPath, [PM2, ...words], { env });
-process.on("exit", () => {
-  execFileSync(process.execPath, [PM2, "kill"], { env, stdio: "ignore" });
-  rmSync(scratch, { recursive: true, force: true, maxRetries: 3 });
-});
-process.on("SIGTERM", () => process.exit(1));
+const env = { QUORATE_URL, QUORATE_LOG: "error", QUORATE_RENDEZVOUS: `${scratch}/meeting` };
+const pm2 = new Pm2(env);
+exitOnSignals();
 const monitor = await startNode(["serve", "--name", "monitor", "--host", "games-1"], { env, showsErrors: true });
 
 const game = {
-  name: "game",
   script: `${import.meta.dirname}/arena.mjs`,
+  args: [JSON.stringify({ cluster: { host: "games-1" }, port: GAME_PORT })],
   exec_mode: "cluster",
   instances: 4,
   autorestart: false,
@@ -43,8 +30,7 @@ const game = {
   listen_timeout: 60_000,
   kill_timeout: 90_000,
 };
-writeFileSync(`${scratch}/game.json`, JSON.stringify({ apps: [game] }));
-await pm2("start", `${scratch}/game.json`);
+await pm2.start(game);
 
 // The client logs each reconnection.
 console.info = () => {};
@@ -100,7 +86,7 @@ try {
     const old = await page.$$eval("#processes [data-process]", (rows) =>
       rows.map(({ dataset }) => dataset.process).filter((name) => name !== "monitor"),
     );
-    await pm2("reload", "game");
+    await pm2.reload();
     await says(page, "#history", `${old.at(-1)} left cleanly`, "moved from");
     await says(page, "#advice", "All is well", "5 processes are running", "left cleanly");
     await everybodyPlays();

@@ -2,9 +2,9 @@
 // Owns: running both, and telling where they differ. Does not own: the cases (`cases.mjs`, `talk.mjs`). Invariant: any difference
 // fails.
 import { inspect, isDeepStrictEqual } from "node:util";
-import { within } from "../../../rig/steps.mjs";
-import { start } from "../processes.mjs";
-import { embedded, redisServer, services } from "../services.mjs";
+import { poll, within } from "../../../rig/steps.mjs";
+import { embedded, redisServer, startGame } from "../processes.mjs";
+import { services } from "../services.mjs";
 import { cases } from "./cases.mjs";
 import { talks } from "./talk.mjs";
 
@@ -85,9 +85,7 @@ async function throwing(place, topic) {
     throw new Error("thrown on purpose");
   });
   await presence.publish(topic, 1);
-  await within(5_000, (async () => {
-    while (caught.length === 0) await new Promise((resolve) => setTimeout(resolve, 10));
-  })()).catch(() => {});
+  await poll(5_000, () => caught.length > 0);
   process.removeAllListeners("uncaughtException");
   for (const listener of others) process.on("uncaughtException", listener);
   return caught;
@@ -98,7 +96,7 @@ export async function compareFixedCases() {
   const redis = await redisServer();
   const cluster = embedded();
   // This process is one of three, so that answers come from a cluster and not from one node.
-  const others = [await start(cluster.place(0)), await start(cluster.place(1))];
+  const others = [await startGame(cluster.place(0)), await startGame(cluster.place(1))];
   const [expected, actual] = [await runAll(redis.place()), await runAll(cluster.place(2))];
   const show = (value) => inspect(value, { depth: 6, breakLength: 160, maxArrayLength: 30 });
   const different = [...expected].filter(([title, right]) => !isDeepStrictEqual(actual.get(title), right));

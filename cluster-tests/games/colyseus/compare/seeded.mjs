@@ -2,8 +2,7 @@
 // Invariant: a step's outcomes are equal, or `differences.mjs` allows it; otherwise the seed fails.
 import { inspect } from "node:util";
 import { within } from "../../../rig/steps.mjs";
-import { start } from "../processes.mjs";
-import { embedded, redisServer } from "../services.mjs";
+import { embedded, redisServer, startGame } from "../processes.mjs";
 import { DIFFERENCES, MESSAGE_WITHOUT_JSON } from "./differences.mjs";
 import { NAMESPACES, drawPlan } from "./plan.mjs";
 
@@ -26,10 +25,10 @@ function showStep({ on, namespace, target, method, args, creates, room }) {
 /** The two processes of one backend. */
 class Pair {
   static async start(backend) {
-    const env = { ...process.env, COLYSEUS_PRESENCE_SHORT_TIMEOUT: REMOTE_CALL_MS };
+    const env = { COLYSEUS_PRESENCE_SHORT_TIMEOUT: REMOTE_CALL_MS };
     const place = (index) => ({ ...backend.place(index), file: "compare/side.mjs", index });
     const pair = new Pair();
-    pair.sides = await Promise.all([0, 1].map((index) => start(place(index), { env })));
+    pair.sides = await Promise.all([0, 1].map((index) => startGame(place(index), { env })));
     const processIds = pair.sides.map((side) => side.processId);
     await pair.askBoth("meet", processIds);
     return pair;
@@ -103,7 +102,7 @@ export async function compareSeeds(first, last) {
       }
       await Promise.all([cluster.end(), redis.end()]);
     } catch (cause) {
-      const output = [...cluster.sides, ...redis.sides].map((side) => side.output()).join("");
+      const output = [...cluster.sides, ...redis.sides].map((side) => side.output).join("");
       throw new Error(`${output}\nseed ${seed} could not be played; ${replay}`, { cause });
     }
   }

@@ -4,6 +4,7 @@ import { EventEmitter, once } from "node:events";
 import { setImmediate } from "node:timers/promises";
 import { LobbyRoom, matchMaker } from "@colyseus/core";
 import Redis from "ioredis";
+import { answer, readSettings } from "../../../rig/answer.mjs";
 import { services } from "../services.mjs";
 import { LINE, Session, act } from "./actions.mjs";
 import { TIES, differenceFor } from "./differences.mjs";
@@ -12,7 +13,7 @@ import { NAMESPACES, drawPlan } from "./plan.mjs";
 import { Reference, labelOf } from "./reference.mjs";
 
 const BARRIER = "barrier";
-const place = JSON.parse(process.argv[2]);
+const place = readSettings();
 /** The presence and the driver of each namespace, by its index. */
 const opened = new Map();
 const queries = new Set();
@@ -154,13 +155,5 @@ matchMaker.defineRoomType(
 await useForMatchmaking(await open(0));
 const client = new Redis(place.redis ?? opened.get(0).presence.ports.ioredis());
 
-process.on("message", async ({ id, method, args }) => {
-  try {
-    process.send({ id, result: await answers[method](...args) });
-  } catch (error) {
-    process.send({ id, error: String(error?.message ?? error) });
-  }
-});
-process.on("disconnect", () => process.exit(0));
 // No player connects to this process.
-process.send({ ready: "ws://127.0.0.1:0", processId: matchMaker.processId });
+answer(answers, { host: "127.0.0.1", port: 0, processId: matchMaker.processId });

@@ -1,9 +1,8 @@
 // What a Colyseus presence is asked in the comparison where messages, order or time between calls matter.
 // Owns: these cases. Does not own: running and comparing them. Invariant: a case gives what is to be equal, and ends by itself;
 // topics and keys begin with the prefix that it is given.
+import { setTimeout as pause } from "node:timers/promises";
 import { until } from "../../../rig/steps.mjs";
-
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** Subscribes to a topic; gives what is heard. */
 async function ears(presence, topic) {

@@ -1,5 +1,5 @@
 // Builds releases of the games as their authors would. A release is a folder with `server.mjs`, and a folder for each room type.
-import { copyFileSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import * as esbuild from "esbuild";
 
@@ -58,7 +58,7 @@ export async function buildRelease(folder, build, sourcesByType) {
   write(join(folder, "package.json"), JSON.stringify({ name: "game", type: isCommonJs ? "commonjs" : "module" }));
   // One process loads both releases, and tsx applies its options only to the files that are included.
   write(join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions: OPTIONS, include: ["../*/*/src"] }));
-  copyFileSync(join(import.meta.dirname, "server.mjs"), join(folder, "server.mjs"));
+  write(join(folder, "server.mjs"), `import "${new URL("server.mjs", import.meta.url)}";\n`);
   const types = {};
   for (const [type, files] of Object.entries(sourcesByType)) {
     for (const [path, text] of Object.entries(files))
@@ -69,5 +69,6 @@ export async function buildRelease(folder, build, sourcesByType) {
     await compile?.(join(folder, type));
     types[type] = join(folder, type, entry);
   }
-  return { file: join(folder, "server.mjs"), cwd: folder, execArgv, isCommonJs, types };
+  const place = { file: join(folder, "server.mjs"), isCommonJs, types };
+  return { place, options: { cwd: folder, node: [process.execPath, ...(execArgv ?? [])] } };
 }

@@ -4,10 +4,10 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
-import { Client } from "@colyseus/sdk";
 import { until, within } from "../../../rig/steps.mjs";
-import { start } from "../processes.mjs";
 import { Fleet } from "../moving-fleet.mjs";
+import { Client, fragile, watch } from "../players.mjs";
+import { startGame } from "../processes.mjs";
 import { buildRelease } from "./builds.mjs";
 
 const PATIENCE_MS = 120_000;
@@ -26,10 +26,12 @@ class Match {
   }
 
   constructor(sides, room) {
-    Object.assign(this, { sides, room });
+    Object.assign(this, { sides, room: watch(room) });
     room.onMessage("report", (report) => this.#reports.push(report));
-    room.onReconnect(() => (this.hasMoved = true));
-    room.onLeave((code) => (this.left = code));
+  }
+
+  get hasMoved() {
+    return this.room.returns > 0;
   }
 
   /**
@@ -53,13 +55,9 @@ class Match {
 
   async #report() {
     this.room.send("report");
-    await until(() => this.#reports.length > 0 || this.left);
-    if (this.left) throw new Error(`the room ended with the code ${this.left}`);
+    await until(() => this.#reports.length > 0 || this.room.left);
+    if (this.room.left) throw new Error(`the room ended with the code ${this.room.left}`);
     return this.#reports.shift();
-  }
-
-  quit() {
-    Object.assign(this.room.reconnection, { enabled: false, maxRetries: 0 });
   }
 }
 
@@ -92,9 +90,9 @@ async function judge(pair, type, match, right) {
   const warnings = new RegExp(`'${type}'.* cannot move: (.*)`, "g");
   // On a busy machine a step of a move can time out, and is tried again. Each warning is printed only once, so the real
   // cause may come before that of the timeout.
-  const warning = () => [...old.output().matchAll(warnings)].findLast(([, cause]) => !cause.includes("in time"))?.[1];
+  const warning = () => [...old.output.matchAll(warnings)].findLast(([, cause]) => !cause.includes("in time"))?.[1];
   const hasStayed = async () => warning() && (await old.ask("isLocked", match.room.roomId).catch(() => false));
-  await until(async () => match.hasMoved || match.left || (await hasStayed()));
+  await until(async () => match.hasMoved || match.room.left || (await hasStayed()));
   const outcome = match.hasMoved ? "moved" : "stayed";
   const reports = await match.play(pair.inputs.after);
   for (const [at, report] of reports.entries()) {
@@ -108,19 +106,22 @@ async function judge(pair, type, match, right) {
 /** Returns the pairs, each with its `verdict` and a `text`. All have the same build. */
 export async function deploy(pairs, folder, packageName) {
   const types = pairs.map((_, index) => typeName(index));
-  const places = {};
+  const releases = {};
   const plainTypes = {};
   for (const release of ["old", "new"]) {
     const sources = Object.fromEntries(pairs.map((pair, at) => [types[at], pair.sources[release]]));
-    places[release] = await buildRelease(join(folder, release), pairs[0].build, sources);
-    for (const type of types) plainTypes[`${release}-${type}`] = places[release].types[type];
+    releases[release] = await buildRelease(join(folder, release), pairs[0].build, sources);
+    for (const type of types) plainTypes[`${release}-${type}`] = releases[release].place.types[type];
   }
   const matches = [];
-  const fleet = Object.assign(new Fleet(), { place: { package: packageName } });
-  const address = await fleet.listen();
-  const plain = await start({ ...places.new, types: plainTypes }, { deadline: PATIENCE_MS });
+  const fleet = new Fleet({ package: packageName });
+  const address = await fleet.balancer.listen();
+  const plain = await startGame(
+    { ...releases.new.place, types: plainTypes },
+    { ...releases.new.options, limitMs: PATIENCE_MS },
+  );
   const play = async () => {
-    const old = await fleet.add(places.old);
+    const old = await fleet.add(releases.old.place, releases.old.options);
     const sides = [old];
     const played = [];
     // One after the other, because each first room of a type indexes its code, and all at once could count as a stall.
@@ -131,7 +132,7 @@ export async function deploy(pairs, folder, packageName) {
       await match.play(pair.inputs.before);
     }
     const [next, rights] = await Promise.all([
-      fleet.add(places.new),
+      fleet.add(releases.new.place, releases.new.options),
       Promise.all(pairs.map((pair, at) => rightReports(pair, plain, types[at], matches))),
     ]);
     sides.push(next);
@@ -140,11 +141,11 @@ export async function deploy(pairs, folder, packageName) {
   };
   try {
     const { old, played, rights } = await within(2 * PATIENCE_MS, play());
-    old.signal("SIGTERM");
+    old.kill("SIGTERM");
     return await Promise.all(
       pairs.map(async (pair, at) => {
         const result = await within(PATIENCE_MS, judge(pair, types[at], played[at], rights[at])).catch((error) => {
-          const lines = fleet.output().match(new RegExp(`.*'${types[at]}'.*`, "g")) ?? [];
+          const lines = fleet.output.match(new RegExp(`.*'${types[at]}'.*`, "g")) ?? [];
           const place = played[at].hasMoved ? "after its move" : "in the old process";
           return { verdict: "wrong", text: [`${error.message}, ${place}`, ...lines].join("\n    ") };
         });
@@ -152,11 +153,11 @@ export async function deploy(pairs, folder, packageName) {
       }),
     );
   } catch (error) {
-    throw new Error(`${error.stack}\n${plain.output()}${fleet.output()}`);
+    throw new Error(`${error.stack}\n${plain.output}${fleet.output}`);
   } finally {
-    for (const match of matches) match.quit();
+    for (const match of matches) fragile(match.room);
     plain.kill();
     await fleet.close();
-    writeFileSync(join(folder, "output.log"), fleet.output());
+    writeFileSync(join(folder, "output.log"), fleet.output);
   }
 }

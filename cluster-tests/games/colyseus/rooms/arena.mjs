@@ -1,25 +1,18 @@
-// One game process whose rooms move, with something of everything in their state.
+// A game whose rooms move by the hooks, with something of everything in their state.
 // It writes a line to `place.journal` for each claim and each acknowledged save.
 // Invariant: the game uses only what docs/guides/moving-rooms.md describes.
-import { appendFileSync, existsSync } from "node:fs";
-import { Room, Server, matchMaker } from "@colyseus/core";
-import { ArraySchema, MapSchema, Schema, SetSchema, StateView, type, view } from "@colyseus/schema";
-import { WebSocketTransport } from "@colyseus/ws-transport";
+import { appendFileSync } from "node:fs";
+import { Room, matchMaker } from "@colyseus/core";
+import { ArraySchema, MapSchema, SetSchema, StateView, view } from "@colyseus/schema";
+import { load, newServer, now, place, serve, watchSaves } from "../server.mjs";
+import { typed } from "./typed.mjs";
 
-const place = JSON.parse(process.argv[2]);
-const { ClusterDriver, ClusterPresence, Node } = await import(place.package ?? "quorate");
-const { attach, movable, save } = await import(`${place.package ?? "quorate"}/colyseus`);
-const presence = new ClusterPresence(place.cluster);
-const node = new Node(presence);
+const { attach, movable, save } = await load("quorate/colyseus");
 
-function fields(Class, types) {
-  for (const [name, kind] of Object.entries(types)) type(kind)(Class.prototype, name);
-  return Class;
-}
-const Spot = fields(class extends Schema {}, { x: "number", y: "number" });
-const Item = fields(class extends Schema {}, { name: "string" });
-const Sword = fields(class extends Item {}, { edge: "number" });
-const Player = fields(class extends Schema {}, {
+const Spot = typed({ x: "number", y: "number" });
+const Item = typed({ name: "string" });
+const Sword = typed({ edge: "number" }, class extends Item {});
+const Player = typed({
   moves: "number",
   spot: Spot,
   items: [Item],
@@ -28,7 +21,7 @@ const Player = fields(class extends Schema {}, {
 });
 view()(Player.prototype, "hand");
 view(2)(Player.prototype, "plan");
-const State = fields(class extends Schema {}, {
+const State = typed({
   title: place.isNextSchema ? "boolean" : "string",
   tick: "number",
   players: { map: Player },
@@ -113,11 +106,11 @@ class Game extends Room {
 
   async onLeave(client) {
     this.state.players.delete(client.sessionId);
-    await presence.hincrby("left", client.sessionId, 1);
+    await this.presence.hincrby("left", client.sessionId, 1);
   }
 
   async onDispose() {
-    await presence.hincrby("disposed", this.roomId, 1);
+    await this.presence.hincrby("disposed", this.roomId, 1);
   }
 
   onCacheRoom() {
@@ -194,34 +187,17 @@ class Quiet extends Room {
 }
 
 const savesByName = {};
-{
-  const now = () => Number(process.hrtime.bigint() / 1000n);
-  const note = (what, claim, at) =>
-    place.journal &&
-    appendFileSync(place.journal, `${JSON.stringify([what, claim.name, claim.epoch, process.pid, at])}\n`);
-  const { claim } = Node.prototype;
-  Node.prototype.claim = async function (...words) {
-    const made = await claim.apply(this, words);
-    if (!made) return made;
-    note("claimed", made, now());
-    const { save } = made;
-    made.save = async (bytes) => {
-      const sent = now();
-      await save.call(made, bytes);
-      savesByName[made.name] = (savesByName[made.name] ?? 0) + 1;
-      note("saved", made, sent);
-    };
-    return made;
-  };
-}
+const note = (what, { name, epoch }, at) =>
+  place.journal && appendFileSync(place.journal, `${JSON.stringify([what, name, epoch, process.pid, at])}\n`);
+await watchSaves(
+  (claim, _bytes, sentAt) => {
+    savesByName[claim.name] = (savesByName[claim.name] ?? 0) + 1;
+    note("saved", claim, sentAt);
+  },
+  (claim) => note("claimed", claim, now()),
+);
 
-const server = new Server({
-  greet: false,
-  transport: new WebSocketTransport(),
-  presence,
-  driver: new ClusterDriver(presence),
-  publicAddress: place.publicAddress,
-});
+const server = await newServer();
 server.define(
   "game",
   movable(Game, { state: State, saveEveryMs: place.saveEveryMs, reconnectSeconds: place.reconnectSeconds }),
@@ -230,35 +206,12 @@ server.define("party", movable(class Party extends Room {})).filterBy(["code"]);
 server.define("plain", Plain);
 server.define("quiet", movable(Quiet, { saveEveryMs: place.saveEveryMs }));
 attach(server, place.attach);
-await server.listen(place.port ?? 0, place.ip);
 
-const methods = {
-  status: () => node.status(),
-  rooms: () => matchMaker.query({}),
+await serve(server, {
   counts: () => ({ ...matchMaker.stats.local }),
-  hash: (key) => presence.hgetall(key),
-  create: (name, options) => matchMaker.handleCreateRoom(name, options),
-  reserve: (roomId, options) => matchMaker.joinById(roomId, options),
-  isShuttingDown: async () => !(matchMaker.processId in (await presence.hgetall("roomcount"))),
+  stats: () => matchMaker.stats.fetchAll(),
+  isShuttingDown: async () => !(matchMaker.processId in (await matchMaker.presence.hgetall("roomcount"))),
   saves: (roomId) => savesByName[`room:${roomId}`],
   change: (roomId) => void (matchMaker.getLocalRoomById(roomId).isChanged = true),
   save: (roomId) => save(matchMaker.getLocalRoomById(roomId)),
-  hset: (key, fields) => node.hset(key, fields),
-  stats: () => matchMaker.stats.fetchAll(),
-  choose: () => matchMaker.selectProcessIdToCreateRoom(),
-  saved: async (roomId) => (await node.saved(`room:${roomId}`))?.length ?? null,
-  hangUntil(path) {
-    while (!existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
-  },
-  owner: (roomId) => node.owner(`room:${roomId}`),
-  exit: () => process.exit(0),
-};
-process.on("message", async ({ id, method, args }) => {
-  try {
-    process.send({ id, result: await methods[method](...args) });
-  } catch (error) {
-    process.send({ id, error: String(error) });
-  }
 });
-process.on("disconnect", () => process.exit(1));
-process.send({ ready: `ws://${place.ip}:${server.transport.server.address().port}`, processId: matchMaker.processId });

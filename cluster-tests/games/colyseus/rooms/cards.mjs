@@ -1,23 +1,14 @@
-// One game process for `deploys.mjs`, whose rooms have no hooks for their saves. `place.isNext` makes it the game's next release.
-import { existsSync } from "node:fs";
+// A card game whose rooms move without hooks, in variants that each have one difficulty. `place.isNext` makes it the next release.
 import { setTimeout as sleep } from "node:timers/promises";
-import { Room, Server, matchMaker } from "@colyseus/core";
-import { ArraySchema, MapSchema, Schema, type } from "@colyseus/schema";
-import { WebSocketTransport } from "@colyseus/ws-transport";
+import { Room, matchMaker } from "@colyseus/core";
+import { ArraySchema, MapSchema, Schema } from "@colyseus/schema";
+import { block, load, newServer, place, serve } from "../server.mjs";
+import { typed } from "./typed.mjs";
 
-const place = JSON.parse(process.argv[2]);
-const { ClusterDriver, ClusterPresence, Node } = await import(place.package ?? "quorate");
-const { attach, movable, save } = await import(`${place.package ?? "quorate"}/colyseus`);
+const { Node } = await load("quorate");
+const { attach, movable, save } = await load("quorate/colyseus");
 const { Quest } = await import(place.quest ?? "./quest.mjs");
-const presence = new ClusterPresence(place.cluster);
-const node = new Node(presence);
 
-const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
-
-function typed(fields, Class) {
-  for (const [name, kind] of Object.entries(fields)) type(kind)(Class.prototype, name);
-  return Class;
-}
 const next = (fields) => (place.isNext ? fields : {});
 const Pet = typed({ name: "string" }, class Pet extends Schema {});
 const Item = typed(
@@ -62,12 +53,12 @@ class Simple extends Room {
   }
 
   async onLeave() {
-    await presence.hincrby("hooks", `leave ${this.roomName}`, 1);
+    await this.presence.hincrby("hooks", `leave ${this.roomName}`, 1);
   }
 
   async onDispose() {
     await sleep(300);
-    await presence.hincrby("hooks", `dispose ${this.roomName}`, 1);
+    await this.presence.hincrby("hooks", `dispose ${this.roomName}`, 1);
   }
 }
 
@@ -99,7 +90,7 @@ class Patient extends Simple {
     try {
       await (this.reconnection = this.allowReconnection(client, "manual"));
     } catch {
-      await presence.hincrby("hooks", "given up", 1);
+      await this.presence.hincrby("hooks", "given up", 1);
     }
   }
 
@@ -150,14 +141,7 @@ function verifyClient({ req: { socket, headersDistinct, httpVersionMajor } }) {
   return true;
 }
 
-const transport = new WebSocketTransport({ verifyClient });
-const server = new Server({
-  greet: false,
-  transport,
-  presence,
-  driver: new ClusterDriver(presence),
-  isStandaloneMatchMaker: place.isStandalone,
-});
+const server = await newServer({ transport: { verifyClient }, isStandaloneMatchMaker: place.isStandalone });
 for (const Game of [Simple, Cards, Stuck, Slow, Patient, Hall, Racing])
   server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
 if (!place.package) server.define("only", movable(Hall, { state: State, singleton: true }));
@@ -166,15 +150,8 @@ server.define("plain", Cards);
 if (!place.package) server.define("unheld", movable(Cards, { state: State, holdSeats: false }));
 server.define("waiting", Waiting);
 attach(server, place.attach);
-await server.listen(0, place.ip);
 
-const methods = {
-  status: () => node.status(),
-  rooms: () => matchMaker.query({}),
-  hash: (key) => presence.hgetall(key),
-  create: (name) => matchMaker.handleCreateRoom(name, {}),
-  match: (method, ...words) => matchMaker[method](...words),
-  saved: async (roomId) => (await node.saved(`room:${roomId}`)) !== null,
+await serve(server, {
   request: () => request,
   /** Lets an hour pass for the timers of a room's clock, and saves the room. */
   async passHour(roomId) {
@@ -202,21 +179,8 @@ const methods = {
       process.exit(7);
     });
   },
-  /** Blocks the event loop until a file exists. */
-  hangUntil(path) {
-    while (!existsSync(path)) block(20);
-  },
   /** Ends this process at a step of the next hand-over to it. */
   dieAt(method) {
     Node.prototype[method] = () => process.kill(process.pid, "SIGKILL");
   },
-};
-process.on("message", async ({ id, method, args }) => {
-  try {
-    process.send({ id, result: await methods[method](...args) });
-  } catch (error) {
-    process.send({ id, error: String(error) });
-  }
 });
-process.on("disconnect", () => process.exit(1));
-process.send({ ready: `ws://${place.ip}:${server.transport.server.address().port}`, processId: matchMaker.processId });

@@ -1,15 +1,8 @@
-// One game process on the published Colyseus packages: `node game.mjs <place>`, where `place` is JSON.
-// Owns: a game room, a lobby, and answers to the test that started it. Does not own: checks, and which presence it is given
-// (`services.mjs`). Invariant: the packages of Colyseus are unmodified, and presence and driver get nothing but their options.
-import { createRequire } from "node:module";
-import { createServer } from "node:net";
+// The plainest game: a room with a score, a lobby, and a room that writes to the presence. It runs on each line of Colyseus.
 import { setImmediate } from "node:timers/promises";
-import { services } from "../services.mjs";
+import { load, newServer, place, serve } from "../server.mjs";
 
-// Node.js cannot load the ESM of this version.
-const load = process.env.QUORATE_TEST_COLYSEUS?.startsWith("0.16.0+") ? createRequire(import.meta.url) : (name) => import(name);
-const { LobbyRoom, matchMaker, Room, Server } = await load("@colyseus/core");
-const { WebSocketTransport } = await load("@colyseus/ws-transport");
+const { LobbyRoom, matchMaker, Room } = await load("@colyseus/core");
 
 class GameRoom extends Room {
   maxClients = 8;
@@ -37,23 +30,33 @@ class GameRoom extends Room {
   }
 }
 
+/** Tells a player of a write only after the cluster has acknowledged it. */
+class Ledger extends Room {
+  maxClients = 8;
+
+  onCreate() {
+    this.onMessage("write", async (client, id) => {
+      await this.presence.hset("written", id, "1");
+      client.send("written", id);
+    });
+    this.onMessage("read", async (client) => client.send("all", Object.keys(await this.presence.hgetall("written"))));
+  }
+}
+
 /** Topics that this process listens to for the test, with what was heard. */
 const heard = new Map();
 
-/** What the test may ask of this process. */
-const answers = {
-  processId: () => matchMaker.processId,
-  ownRooms: () => matchMaker.stats.local.roomCount,
-  query: (conditions, sort) => matchMaker.query(conditions, sort),
-  create: (name, options) => matchMaker.createRoom(name, options),
-  createHere: (name, options) => matchMaker.handleCreateRoom(name, options),
-  call: (roomId, method, args) => matchMaker.remoteRoomCall(roomId, method, args),
-  owns: (roomId) => matchMaker.getLocalRoomById(roomId) !== undefined,
-  lock: (roomId, locked) => matchMaker.remoteRoomCall(roomId, locked ? "lock" : "unlock"),
-  publish: (topic, data) => matchMaker.presence.publish(topic, data),
-  presence: (method, args) => matchMaker.presence[method](...args),
-  driver: (method, args) => matchMaker.driver[method](...args),
-  matchMaker: (method, args) => matchMaker[method](...args),
+const server = await newServer({ isPublic: true });
+const moving = place.moves && (await load("quorate/colyseus"));
+if (moving) moving.attach(server);
+server
+  .define("game", moving ? moving.movable(GameRoom) : GameRoom)
+  .filterBy(["mode"])
+  .enableRealtimeListing();
+server.define("ledger", Ledger);
+server.define("lobby", LobbyRoom);
+
+await serve(server, {
   configure: (method, value) => void matchMaker.getHandler("game")[method](value),
   loggedClients: async (roomId) => (await matchMaker.driver.locateByIds([roomId])).get(roomId).clients,
   // Joins, and returns the listing that a function around `findOne` has seen.
@@ -77,50 +80,4 @@ const answers = {
     await matchMaker.presence.subscribe(topic, (message) => heard.get(topic).push(message));
   },
   heard: (topic) => heard.get(topic),
-  // Calls of another process' room, and what became of each: `[ms, error or null]`.
-  timedCall: async (roomId) => {
-    const begin = performance.now();
-    const error = await matchMaker.remoteRoomCall(roomId, "addScore", [0]).then(() => null, (error) => String(error.message));
-    return [performance.now() - begin, error];
-  },
-  command: (...words) => matchMaker.presence.handle.command(words),
-  status: () => matchMaker.presence.handle.status(),
-  usage: () => ({ memory: process.memoryUsage(), cpu: process.cpuUsage() }),
-  exit: () => leave(),
-};
-
-async function leave() {
-  await server.gracefullyShutdown(false);
-  process.exit(0);
-}
-
-const place = JSON.parse(process.argv[2]);
-const ip = place.ip ?? "127.0.0.1";
-const free = await new Promise((resolve) => {
-  const probe = createServer().listen(0, ip, () => {
-    const { port } = probe.address();
-    probe.close(() => resolve(port));
-  });
 });
-const server = new Server({
-  greet: false,
-  transport: new WebSocketTransport(),
-  ...(await services(place)),
-  publicAddress: `${ip}:${free}`,
-});
-const moving = place.moves && (await import("quorate/colyseus"));
-if (moving) moving.attach(server);
-server.define("game", moving ? moving.movable(GameRoom) : GameRoom).filterBy(["mode"]).enableRealtimeListing();
-server.define("lobby", LobbyRoom);
-await server.listen(free, ip);
-
-process.on("message", async ({ id, method, args }) => {
-  try {
-    const result = await answers[method](...args);
-    process.send({ id, result: JSON.parse(JSON.stringify(result ?? null)) });
-  } catch (error) {
-    process.send({ id, error: String(error?.message ?? error) });
-  }
-});
-process.on("disconnect", () => process.exit(0));
-process.send({ ready: `ws://${ip}:${free}`, processId: matchMaker.processId });

@@ -1,17 +1,15 @@
-// A process with the two games of `crashes.mjs`, on the default settings. Neither game does anything about crashes.
+// The two games of `crashes.mjs`, on the default settings. Neither game does anything about crashes.
 // Each room records which inputs it has handled, so that its players can compare that with what they sent and saw.
 import { defineRoom, matchMaker, Room } from "@colyseus/core";
-import { ArraySchema, Schema, type } from "@colyseus/schema";
-import { Node } from "quorate";
+import { ArraySchema } from "@colyseus/schema";
 import { defineServer, movable } from "quorate/colyseus";
+import { place, serve } from "../server.mjs";
+import { typed } from "./typed.mjs";
 
-const { ip, variants } = JSON.parse(process.argv[2]);
 const TICK_MS = 50;
 
 /** `inputs` has the number of each seat's latest input. */
-class State extends Schema {}
-for (const [name, kind] of Object.entries({ moves: "number", ticks: "number", card: "number", inputs: ["number"] }))
-  type(kind)(State.prototype, name);
+const State = typed({ moves: "number", ticks: "number", card: "number", inputs: ["number"] });
 
 class Game extends Room {
   maxClients = 2;
@@ -77,32 +75,17 @@ class Arena extends Game {
 
 // Each variant has its own type of room, because a type behaves differently once it has met a reliable client.
 const rooms = {};
-for (const variant of variants) {
+for (const variant of place.variants) {
   const options = variant === "held" ? { holdOutput: true } : {};
   rooms[`cards-${variant}`] = defineRoom(movable(Cards, options));
   rooms[`arena-${variant}`] = defineRoom(movable(Arena, options));
 }
 const server = defineServer({ greet: false, rooms, quorate: { cluster: "crashes" } });
-await server.listen(0, ip);
-const { presence, processId } = matchMaker;
-const node = new Node(presence);
 
-const methods = {
-  status: () => node.status(),
-  hash: (key) => presence.hgetall(key),
-  cpu: () => process.cpuUsage(),
+await serve(server, {
   /** Creates a room in this process, and returns the reservations of its seats. */
   async open(name) {
     const { roomId } = await matchMaker.handleCreateRoom(name, {});
     return [await matchMaker.joinById(roomId, { seat: 0 }), await matchMaker.joinById(roomId, { seat: 1 })];
   },
-};
-process.on("message", async ({ id, method, args }) => {
-  try {
-    process.send({ id, result: await methods[method](...args) });
-  } catch (error) {
-    process.send({ id, error: String(error) });
-  }
 });
-process.on("disconnect", () => process.exit(1));
-process.send({ ready: `ws://${ip}:${server.transport.server.address().port}`, processId });

@@ -1,12 +1,9 @@
-// A game process of seats.mjs: `node rooms/seats.mjs <place>`. Its rooms note each seat that they should not have given.
+// The game of `seats.mjs`. Its rooms note each seat that they should not have given.
 import { setTimeout as sleep } from "node:timers/promises";
-import { LobbyRoom, matchMaker, Room, Server, updateLobby } from "@colyseus/core";
-import { WebSocketTransport } from "@colyseus/ws-transport";
+import { LobbyRoom, matchMaker, Room, updateLobby } from "@colyseus/core";
 import Redis from "ioredis";
-import { freePort } from "../../../rig/launch.mjs";
-import { services } from "../services.mjs";
+import { newServer, serve } from "../server.mjs";
 
-const place = JSON.parse(process.argv[2]);
 const faults = [];
 /** What the rooms of this process have been called with, and the messages that it has got, in order. */
 const events = [];
@@ -78,7 +75,13 @@ class Table extends Room {
 
 const call = (roomId, method, ...args) => matchMaker.remoteRoomCall(roomId, method, args, 30_000);
 
-const answers = {
+const server = await newServer({ isPublic: true });
+server.define("table", Table).filterBy(["code"]);
+server.define("shown", Table).filterBy(["code"]).enableRealtimeListing();
+server.define("fullest", Table).filterBy(["code"]).sortBy({ clients: -1 });
+server.define("lobby", LobbyRoom);
+
+await serve(server, {
   faults: () => faults.splice(0),
   events: () => events.splice(0),
   authorized: () => authorized,
@@ -89,12 +92,7 @@ const answers = {
       .join("table", options, {})
       .then(() => matchMaker.query(filter))
       .then((rows) => rows.map((row) => ({ ...row }))),
-  createHere: (options) => matchMaker.handleCreateRoom("table", options),
-  matchMaker: (method, ...args) => matchMaker[method](...args),
-  driver: (method, ...args) => matchMaker.driver[method](...args),
-  presence: (method, ...args) => matchMaker.presence[method](...args),
   listen: (topic) => matchMaker.presence.subscribe(topic, (message) => events.push(message)).then(() => {}),
-  status: () => matchMaker.presence.handle.status(),
   hasLinks: (ids) => ids.every((id) => id === matchMaker.processId || matchMaker.presence.calls.checksSeats(id)),
   async listenToAll() {
     const client = new Redis(await matchMaker.presence.ports.ioredis());
@@ -117,24 +115,4 @@ const answers = {
     await call(roomId, "answerAfter", "news", message);
     return events.splice(0).includes(message);
   },
-  exit: () => server.gracefullyShutdown(false).then(() => process.exit(0)),
-};
-
-const [ip, port] = [place.ip ?? "127.0.0.1", await freePort()];
-const transport = new WebSocketTransport();
-const server = new Server({ greet: false, transport, ...(await services(place)), publicAddress: `${ip}:${port}` });
-server.define("table", Table).filterBy(["code"]);
-server.define("shown", Table).filterBy(["code"]).enableRealtimeListing();
-server.define("fullest", Table).filterBy(["code"]).sortBy({ clients: -1 });
-server.define("lobby", LobbyRoom);
-await server.listen(port, ip);
-
-process.on("message", async ({ id, method, args }) => {
-  try {
-    process.send({ id, result: JSON.parse(JSON.stringify((await answers[method](...args)) ?? null)) });
-  } catch (error) {
-    process.send({ id, error: String(error?.message ?? error) });
-  }
 });
-process.on("disconnect", () => process.exit(0));
-process.send({ ready: `ws://${ip}:${port}`, processId: matchMaker.processId });

@@ -1,21 +1,14 @@
-// A game process for waiting.mjs. Its rooms do nothing until they are told to change one thing, by one route.
+// The game of `waiting.mjs`. Its rooms do nothing until they are told to change one thing, by one route.
 import { EventEmitter } from "node:events";
 import { createServer } from "node:http";
-import { Room, Server, matchMaker } from "@colyseus/core";
-import { ArraySchema, MapSchema, Schema, type } from "@colyseus/schema";
-import { WebSocketTransport } from "@colyseus/ws-transport";
-import { ClusterDriver, ClusterPresence, Node } from "quorate";
+import { Room, matchMaker } from "@colyseus/core";
+import { ArraySchema, MapSchema } from "@colyseus/schema";
 import { after, attach, movable } from "quorate/colyseus";
+import { newServer, place, serve, watchSaves } from "../server.mjs";
+import { typed } from "./typed.mjs";
 
-const place = JSON.parse(process.argv[2]);
-const presence = new ClusterPresence(place.cluster);
-const node = new Node(presence);
 const LIMIT_MS = 600_000;
 
-function typed(fields, Class = class extends Schema {}) {
-  for (const [name, kind] of Object.entries(fields)) type(kind)(Class.prototype, name);
-  return Class;
-}
 const Card = typed({ rank: "number" });
 const State = typed({ turn: "number", cards: [Card], scores: { map: "number" } });
 
@@ -155,7 +148,7 @@ const ROUTES = {
     fetch(`http://127.0.0.1:${api.address().port}/${encodeURIComponent(JSON.stringify(words))}`),
   "timer of the process": (...words) => setTimeout(changeDirectly, 0, ...words),
   remoteRoomCall: (roomId, change) => matchMaker.remoteRoomCall(roomId, "change", [change]),
-  subscription: (roomId, change) => presence.publish(`change:${roomId}`, change),
+  subscription: (roomId, change) => matchMaker.presence.publish(`change:${roomId}`, change),
   listener: (roomId, change) => news.emit(roomId, change),
   "clock timer": (roomId, change) => roomOf(roomId).changeByClock(change),
   "timer of Node.js": (roomId, change) => roomOf(roomId).changeByTimer(change),
@@ -164,40 +157,18 @@ const ROUTES = {
 };
 
 const saves = { rooms: 0, heartbeats: 0 };
-const { claim } = Node.prototype;
-Node.prototype.claim = async function (...words) {
-  const made = await claim.apply(this, words);
-  const save = made?.save.bind(made);
-  if (made)
-    made.save = (bytes) => save(bytes).then(() => saves[made.name.startsWith("room:") ? "rooms" : "heartbeats"]++);
-  return made;
-};
+await watchSaves(({ name }) => saves[name.startsWith("room:") ? "rooms" : "heartbeats"]++);
 
-const transport = new WebSocketTransport();
-const server = new Server({ greet: false, transport, presence, driver: new ClusterDriver(presence) });
+const server = await newServer();
 server.define("table", movable(Table));
 server.define("hooked", movable(Hooked));
 server.define("alarm", movable(Alarm));
 attach(server, { saveEveryMs: place.saveEveryMs });
-await server.listen(0, place.ip);
 
-const methods = {
-  status: () => node.status(),
-  hash: (key) => presence.hgetall(key),
+await serve(server, {
   choices: () => ({ table: Object.keys(PLACES), hooked: PLACES_OF_HOOKS, routes: Object.keys(ROUTES) }),
-  create: async (name, options) => (await matchMaker.handleCreateRoom(name, options)).roomId,
-  has: (roomId) => Boolean(roomOf(roomId)),
   change: async (route, ...words) => void (await ROUTES[route](...words)),
   read: (roomId, name) => JSON.stringify(PLACES[name][1](roomOf(roomId)) ?? null),
   times: (roomId) => [roomOf(roomId).clock.elapsedTime, roomOf(roomId).limit?.elapsedTime, roomOf(roomId).rangAfterMs],
   saves: () => saves,
-};
-process.on("message", async ({ id, method, args }) => {
-  try {
-    process.send({ id, result: await methods[method](...args) });
-  } catch (error) {
-    process.send({ id, error: String(error) });
-  }
 });
-process.on("disconnect", () => process.exit(1));
-process.send({ ready: `ws://${place.ip}:${transport.server.address().port}`, processId: matchMaker.processId });
