@@ -5,6 +5,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { defineRoom, Room } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import { defineServer, movable, save } from "quorate/colyseus";
+import { answer } from "../../rig/answer.mjs";
 
 /** Long enough for the timer to be saved, and for the save to reach a store. */
 const ROUND_MS = 4000;
@@ -76,6 +77,5 @@ process.prependListener("uncaughtException", (error) => {
   console.error(error);
   process.exit(1);
 });
-process.on("disconnect", () => process.exit(1));
 await server.listen(0, "127.0.0.1");
-process.send({ port: server.transport.server.address().port });
+answer({}, { port: server.transport.server.address().port });

@@ -1,14 +1,12 @@
 // Plays the selected rows, and prints each as a line of a Markdown table. The exit code is 1 if a row has failed.
 import assert from "node:assert/strict";
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
 import { mkdirSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { Client } from "@colyseus/sdk";
-import { Balancer } from "../twin/balancer.mjs";
+import { exitOnSignals, freeUdpPort } from "../../rig/launch.mjs";
+import { expect } from "../../rig/steps.mjs";
+import { Client, fragile } from "../colyseus/players.mjs";
 import { Player } from "../twin/player.mjs";
-import { expect } from "../twin/waiting.mjs";
 import { ROWS } from "./rows.mjs";
 import { GAME, Site } from "./site.mjs";
 
@@ -19,14 +17,6 @@ const SEARCH_LIMIT_MS = 600_000;
 const WITH_ERROR = 4002;
 const MAY_RECONNECT = 4010;
 const CLUSTER = ["--cluster", "faulty-rooms"];
-
-async function freeUdpPort() {
-  const socket = createSocket("udp4").bind(0, "127.0.0.1");
-  await once(socket, "listening");
-  const { port } = socket.address();
-  await new Promise((resolve) => socket.close(resolve));
-  return port;
-}
 
 /** On a busy machine, Colyseus gives up on some calls between processes, so a failed creation is repeated. */
 async function createRooms(client, { source, bug }) {
@@ -139,7 +129,7 @@ async function play(row) {
   let failure;
   try {
     await expect("the processes listen", () => site.isListening, STEP_LIMIT_MS);
-    const client = new Client(await new Balancer(site, "game").urlFor(site.machines[0]));
+    const client = new Client(await site.balancer.listen());
     const rooms = await createRooms(client, row);
     // The client does not reconnect in its first seconds.
     await sleep(rooms[0].reconnection.minUptime + 100);
@@ -157,7 +147,7 @@ async function play(row) {
   console.log(`| ${[row.name, playing.length, site.ends, pause, verdict].join(" | ")} |`);
   for (const { room, player } of matches) {
     player.end("the end of the row");
-    Object.assign(room.reconnection, { enabled: false, maxRetries: 0 });
+    fragile(room);
   }
   await site.close();
   return !failure;
@@ -174,8 +164,7 @@ if (flags.list) {
   process.exit(0);
 }
 
-// The Colyseus client narrates its reconnections.
-console.info = console.warn = () => {};
+exitOnSignals();
 mkdirSync(process.env.FAULTY_ROOMS_LOGS, { recursive: true });
 console.log("| row | matches left | processes lost | longest pause, s | verdict |\n|---|---:|---:|---:|---|");
 const counts = { passed: 0, failed: 0 };

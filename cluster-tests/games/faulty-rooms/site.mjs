@@ -1,21 +1,19 @@
 // The processes of one row, with a supervisor that restarts them at once, or after the row's `delaysMs`.
-import { execFile, fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
-import { appendFileSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { appendFileSync, mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { Listeners } from "../twin/listeners.mjs";
+import { Balancer } from "../../rig/balancer.mjs";
+import { newFolder, runToEnd, Script } from "../../rig/launch.mjs";
 
 export const GAME = join(import.meta.dirname, "game.mjs");
 const COMMAND = "node_modules/quorate/bin/quorate.cjs";
 
 export class Site {
-  listeners = new Listeners();
+  balancer = new Balancer(() => this.machines);
   log = "";
   /** How many processes have ended. */
   ends = 0;
-  #folder = mkdtempSync(join(tmpdir(), "faulty-"));
+  #folder = newFolder();
   #begunAt = performance.now();
   #isClosed = false;
   #isContainer;
@@ -36,14 +34,12 @@ export class Site {
     // A node listens at the first seed that is an address of its machine.
     const urlFor = (own) => `quorate://${secret}@${[...new Set([own, ...addresses])]}/faulty-rooms`;
     this.#env = {
-      ...process.env,
       NODE_ENV: "production",
       NODE_OPTIONS: "--max-old-space-size=256",
       OPTIONS: JSON.stringify(options),
       ...(isContainer && { QUORATE_URL: urlFor(addresses[0]), QUORATE_STORE: `file://${store}` }),
     };
     this.machines = addresses.map((address, number) => ({
-      ports: {},
       disk: hasOwnDisks ? number : 0,
       env: hasOwnDisks ? { QUORATE_URL: urlFor(address) } : {},
     }));
@@ -54,12 +50,13 @@ export class Site {
     const disk = join(this.#folder, `disk-${this.#isContainer ? this.ends : machine.disk}`);
     mkdirSync(disk, { recursive: true });
     Object.assign(this.#env, { TMPDIR: disk, QUORATE_RENDEZVOUS: join(disk, "meeting") });
-    const child = (machine.child = fork(GAME, { env: { ...this.#env, ...machine.env }, silent: true }));
-    for (const output of [child.stdout, child.stderr]) output.on("data", (text) => this.note(`[${child.pid}] ${text}`));
-    child.on("message", ({ port }) => (machine.ports.game = port));
-    child.on("exit", (code, signal) => {
-      this.note(`[${child.pid}] has ended with ${code ?? signal}\n`);
-      machine.ports = {};
+    const log = (text) => this.note(`[${child.pid}] ${text}`);
+    const child = (machine.child = new Script(GAME, {}, { env: { ...this.#env, ...machine.env }, log }));
+    // A process may end before it listens.
+    child.ready.then(({ port }) => child.isRunning && (machine.port = port)).catch(() => {});
+    child.ended.then((how) => {
+      log(`has ended with ${how}\n`);
+      machine.port = undefined;
       if (this.#isClosed) return;
       this.ends++;
       if (this.#isContainer) rmSync(disk, { recursive: true });
@@ -74,16 +71,13 @@ export class Site {
   }
 
   get isListening() {
-    return this.machines.every(({ ports }) => ports.game);
+    return this.machines.every(({ port }) => port);
   }
 
   /** Runs a command of `quorate` beside the game. */
-  command(words, env = {}) {
-    return new Promise((resolve) =>
-      execFile(process.execPath, [COMMAND, ...words], { env: { ...this.#env, ...env } }, (error, output, errors) =>
-        resolve({ code: error?.code ?? 0, text: output + errors }),
-      ),
-    );
+  async command(words, env = {}) {
+    const { code, output } = await runToEnd([process.execPath, COMMAND, ...words], { env: { ...this.#env, ...env } });
+    return { code, text: output };
   }
 
   /** Returns a path that `close` removes. */
@@ -93,8 +87,8 @@ export class Site {
 
   async close() {
     this.#isClosed = true;
-    this.listeners.close();
-    await Promise.all(this.machines.map(({ child }) => child.kill("SIGKILL") && once(child, "exit")));
+    this.balancer.close();
+    await Promise.all(this.machines.map(({ child }) => child.kill()));
     rmSync(this.#folder, { recursive: true, force: true });
   }
 }

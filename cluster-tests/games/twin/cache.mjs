@@ -9,8 +9,9 @@ const WITHOUT_EFFECT = ["cache.mjs", "compare.mjs", "main.mjs", "rows.mjs"];
 
 const folder = join(process.env.TWIN_FOLDER, "redis");
 const scripts = readdirSync(import.meta.dirname).filter((name) => name.endsWith(".mjs"));
-// npm lists the versions that it has installed in this file.
-const inputs = [...scripts.filter((name) => !WITHOUT_EFFECT.includes(name)), "../../../../node_modules/.package-lock.json"];
+// npm lists the versions that it has installed in the last file.
+const others = ["../../rig/balancer.mjs", "../../../../node_modules/.package-lock.json"];
+const inputs = [...scripts.filter((name) => !WITHOUT_EFFECT.includes(name)), ...others];
 const suiteHash = createHash("sha256");
 for (const name of inputs.sort()) suiteHash.update(readFileSync(join(import.meta.dirname, name)));
 

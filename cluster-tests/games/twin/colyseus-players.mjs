@@ -1,9 +1,8 @@
 // The players of the Colyseus game: two in the match of each process, and friends who join them.
 import { Client } from "@colyseus/sdk";
 import { reliable } from "quorate-checkout/client";
-import { Balancer } from "./balancer.mjs";
 import { Player } from "./player.mjs";
-import { expect, until } from "./waiting.mjs";
+import { expect, poll } from "../../rig/steps.mjs";
 
 const codeOf = (role) => `code-${role}`;
 
@@ -14,14 +13,12 @@ export class ColyseusPlayers {
   matches = [];
   #site;
   #game;
-  #balancer;
   #roomIds = [];
   #rooms = [];
 
   constructor(site, { game }) {
     this.#site = site;
     this.#game = game;
-    this.#balancer = new Balancer(site, "colyseus");
   }
 
   async enter() {
@@ -42,7 +39,7 @@ export class ColyseusPlayers {
   }
 
   async #play(entry, roomId) {
-    const room = await new Client(await this.#balancer.urlFor(entry)).joinById(roomId);
+    const room = await new Client(await this.#site.urlFor("colyseus", entry)).joinById(roomId);
     if (this.#game !== "colyseus") reliable(room);
     const player = new Player((input) => room.send("input", input));
     room.onMessage("answer", (answer) => player.hear(answer));
@@ -54,7 +51,7 @@ export class ColyseusPlayers {
 
   /** A friend asks the process of the role `from` for the match of the role `to`, and leaves at once. */
   async call({ kind, from, to }) {
-    const client = new Client(await this.#balancer.urlFor(this.#site.machines[from]));
+    const client = new Client(await this.#site.urlFor("colyseus", this.#site.machines[from]));
     const roomId = this.#roomIds[to];
     try {
       const room = await (kind === "joinById"
@@ -83,13 +80,13 @@ export class ColyseusPlayers {
     const ask = () => survivors().forEach((machine) => machine.order("endNews"));
     ask();
     await expect("the processes count their messages", () => survivors().every((machine) => machine.news));
-    await until(() => (ask(), count() === 0), limitMs);
+    await poll(limitMs, () => (ask(), count() === 0));
     return count();
   }
 
   /** Resolves when a new player has got an answer to an input, after entering at this machine. */
   async playAt(machine) {
-    const room = await new Client(await this.#balancer.urlFor(machine, { isSticky: true })).create(this.#game);
+    const room = await new Client(await this.#site.urlFor("colyseus", machine, true)).create(this.#game);
     this.#rooms.push(room);
     await new Promise((resolve, reject) => {
       room.onMessage("answer", resolve);
@@ -123,7 +120,7 @@ export class ReliablePlayers extends ColyseusPlayers {
       const lacksInputs = [one, other].some(({ handled, sent }) => handled !== sent);
       return lacksInputs || scores.some((score) => score !== one.sent + other.sent);
     };
-    await until(() => !lasting.some(isWrong), limitMs);
+    await poll(limitMs, () => !lasting.some(isWrong));
     return lasting.filter(isWrong).length;
   }
 }

@@ -1,7 +1,7 @@
 // What can befall a site. Each event resolves when it is over.
 import { setTimeout as sleep } from "node:timers/promises";
 import { BUG_EVENTS } from "./room-bugs.mjs";
-import { until } from "./waiting.mjs";
+import { poll } from "../../rig/steps.mjs";
 
 /** How long a supervisor lets a process shut down before it kills it, and then waits before it starts the next. */
 const GRACE_MS = 30_000;
@@ -32,10 +32,10 @@ function ending(cause) {
     const [victim] = site.machines;
     victim.plannedEnds++;
     cause(victim);
-    await until(() => !victim.pid, GRACE_MS);
+    await poll(GRACE_MS, () => !victim.pid);
     await sleep(RESTART_DELAY_MS);
     await site.fleet.restart(victim.number);
-    await until(() => site.isListening(victim), START_LIMIT_MS);
+    await poll(START_LIMIT_MS, () => site.isListening(victim));
   };
 }
 

@@ -1,10 +1,10 @@
 // Plays the selected rows side by side, and prints each as a line of a Markdown table when it is finished.
 // twin.sh describes the options. The exit code is 1 if a row has failed.
-import { setMaxListeners } from "node:events";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
+import { exitOnSignals } from "../../rig/launch.mjs";
 import { cached } from "./cache.mjs";
 import { COLUMNS, compare, WAIT_TOLERANCE_MS } from "./compare.mjs";
 import { play } from "./play.mjs";
@@ -99,9 +99,7 @@ if (flags.list) {
 
 // The Colyseus client narrates its reconnections.
 console.info = console.warn = () => {};
-// Each redis-server ends in a handler of `exit`, which a signal alone would skip.
-setMaxListeners(0, process);
-for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
+exitOnSignals();
 
 console.log(`Each cell is Redis / quorate. Waits may differ by ${WAIT_TOLERANCE_MS / 1000} s.\n`);
 const header = ["row", ...COLUMNS, "verdict"];

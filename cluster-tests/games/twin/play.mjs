@@ -8,7 +8,7 @@ import { EVENTS } from "./events.mjs";
 import { Site } from "./site.mjs";
 import { measureSlowdown } from "./slowdown.mjs";
 import { SocketIoPlayers } from "./socketio-players.mjs";
-import { expect, until } from "./waiting.mjs";
+import { expect, poll } from "../../rig/steps.mjs";
 
 const PLAYERS = {
   colyseus: ColyseusPlayers,
@@ -105,8 +105,8 @@ class Game {
       this.#calls.every((call) => call.endedAt) &&
       this.#starts.every((start) => start.hasPlayers) &&
       this.#everyone.every((player) => player.endedBy || player.hasPlayedSince(since));
-    await until(isDone, RECOVERY_LIMIT_MS);
-    await until(() => this.#calls.every((call) => !call.isUnderWay), ARRIVAL_LIMIT_MS);
+    await poll(RECOVERY_LIMIT_MS, isDone);
+    await poll(ARRIVAL_LIMIT_MS, () => this.#calls.every((call) => !call.isUnderWay));
     for (const player of this.#everyone) if (!player.hasPlayedSince(since)) player.end("no answer");
     const lostMessages = (await this.#players.countLostMessages?.(ARRIVAL_LIMIT_MS)) ?? 0;
     const wrongScores = (await this.#players.countWrongScores?.(RECOVERY_LIMIT_MS)) ?? 0;

@@ -1,6 +1,6 @@
 // The events and rows in which one more room on the victim has a bug.
 import { setTimeout as sleep } from "node:timers/promises";
-import { until } from "./waiting.mjs";
+import { poll } from "../../rig/steps.mjs";
 
 const BUGS = ["loop", "exit", "native crash", "full heap"];
 /** Longer than the default `hangTimeoutMs`. A process that still hangs then stays so. */
@@ -17,17 +17,17 @@ async function strike(site, bug) {
   const findEnded = () => site.serving.find((machine) => !machine.pid);
   victim.order("openFaultyRoom", { bug });
   if (bug === "loop") victim.silentSince = performance.now();
-  if (!(await until(findEnded, FIRST_END_MS))) return void (victim.isHung = true);
+  if (!(await poll(FIRST_END_MS, findEnded))) return void (victim.isHung = true);
   victim.silentSince = undefined;
   victim.plannedEnds++;
-  for (let restarts = 0; restarts < RESTARTS_MAX && (await until(findEnded, CALM_MS)); restarts++) {
+  for (let restarts = 0; restarts < RESTARTS_MAX && (await poll(CALM_MS, findEnded)); restarts++) {
     const machine = findEnded();
     const { ends } = machine;
     await sleep(RESTART_DELAY_MS);
     await site.fleet.restart(machine.number);
-    await until(() => machine.pid || machine.ends > ends, START_LIMIT_MS);
+    await poll(START_LIMIT_MS, () => machine.pid || machine.ends > ends);
     // The room is restored only after the start, which can take longer than `CALM_MS`.
-    await until(() => findEnded() || site.serving.every((one) => site.isListening(one)), START_LIMIT_MS);
+    await poll(START_LIMIT_MS, () => findEnded() || site.serving.every((one) => site.isListening(one)));
   }
 }
 

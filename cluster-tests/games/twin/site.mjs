@@ -4,9 +4,13 @@
 // machine of a row with a start. Each has a number in the fleet, which can differ between the sides.
 import { createInterface } from "node:readline";
 import { Fleet } from "quorate-checkout/testing";
+import { Balancer } from "../../rig/balancer.mjs";
 import { Listeners } from "./listeners.mjs";
 import { Redis } from "./redis.mjs";
-import { expect } from "./waiting.mjs";
+import { expect } from "../../rig/steps.mjs";
+
+/** The health check of deploy/haproxy.cfg gives up after three tries, 2 s apart. */
+const UNHEALTHY_AFTER_MS = 6000;
 
 class Machine {
   /** The port of each game that listens. */
@@ -31,6 +35,10 @@ class Machine {
     this.number = number;
   }
 
+  get isHealthy() {
+    return !this.silentSince || performance.now() - this.silentSince < UNHEALTHY_AFTER_MS;
+  }
+
   order(order, details) {
     this.connection.write(`${JSON.stringify({ order, ...details })}\n`);
   }
@@ -41,6 +49,7 @@ export class Site {
   machines = [];
   fleet;
   redis;
+  #balancers = {};
   #trial;
   #isSetUp = false;
   #passesSockets;
@@ -64,6 +73,19 @@ export class Site {
 
   isListening(machine) {
     return this.#trial.games.every((game) => machine.ports[game]);
+  }
+
+  /**
+   * Resolves to the URL of a game for one client, whose first connection goes to the machine `first`. The client has its
+   * own turn at the balancer, so it meets the same processes on both sides.
+   */
+  urlFor(game, first, isSticky = false) {
+    this.#balancers[game] ??= new Balancer(() => {
+      // If no process is healthy, all are tried, as the balancers of the large clouds do.
+      const hasHealthy = this.machines.some(({ ports, isHealthy }) => ports[game] && isHealthy);
+      return this.machines.map(({ ports, isHealthy }) => ({ port: ports[game], isDown: hasHealthy && !isHealthy }));
+    });
+    return this.#balancers[game].listen({ first: this.machines.indexOf(first), isSticky });
   }
 
   async start() {
@@ -118,7 +140,8 @@ export class Site {
       await this.fleet?.close();
     } finally {
       this.listeners.close();
-      this.redis?.close();
+      for (const balancer of Object.values(this.#balancers)) balancer.close();
+      await this.redis?.close();
     }
   }
 }

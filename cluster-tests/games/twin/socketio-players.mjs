@@ -1,9 +1,8 @@
 // The players of the Socket.IO game, with the stock client: one on each process, who call on each other's rooms.
 // A player counts as a match, which ends if the client does not get back into the game.
 import { io } from "socket.io-client";
-import { Balancer } from "./balancer.mjs";
 import { Player } from "./player.mjs";
-import { expect } from "./waiting.mjs";
+import { expect } from "../../rig/steps.mjs";
 
 /** A client learns a moment later than the servers that its connection has ended. */
 const NOTICE_MS = 1000;
@@ -15,7 +14,6 @@ export class SocketIoPlayers {
   /** The one player of each match, by the role of the machine on which it began. */
   matches = [];
   #site;
-  #balancer;
   #isSticky;
   #sockets = [];
   /** For each role, the times `from` and `to` of its connections. */
@@ -25,7 +23,6 @@ export class SocketIoPlayers {
 
   constructor(site, { isSticky }) {
     this.#site = site;
-    this.#balancer = new Balancer(site, "socketio");
     this.#isSticky = isSticky;
   }
 
@@ -50,7 +47,7 @@ export class SocketIoPlayers {
   }
 
   async #connect(machine, name, isSticky) {
-    const url = await this.#balancer.urlFor(machine, { isSticky });
+    const url = await this.#site.urlFor("socketio", machine, isSticky);
     // By default, the delay before a reconnection is random, which would decide the comparison of the waits.
     const socket = io(url, { auth: { name }, randomizationFactor: 0 });
     this.#sockets.push(socket);
