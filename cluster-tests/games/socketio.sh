@@ -1,13 +1,14 @@
 # Tests the adapter for Socket.IO as it is packed, on the oldest and the newest Socket.IO, beside the Redis adapter.
 # Owns: the packages under target/socketio. Does not own: the checks (bindings/node/test/socket.io).
 # Invariant: what cannot be installed or started fails.
-options="[--light] [--unpacked] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|closing|resources|kill|compare|balancers|delay]... [-- OPTIONS OF THE LAST THREE]"
+options="[--light] [--unpacked] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|closing|resources|kill|compare|balancers]... [-- OPTIONS OF THE LAST TWO]"
 
 words=() lines=() is_unpacked=
 while (($#)); do
   case $1 in
     --line) lines+=("${2:?$options}") && shift ;;
-    types | features | faults | recovery | forwarding | workers | closing | resources | kill | compare | balancers | delay) words+=("$1") ;;
+    types | features | faults | recovery | forwarding | workers | closing | resources | kill | compare | balancers) words+=("$1") ;;
+    delay) words+=(forwarding) ;;
     --light) export QUORATE_TEST_LIGHT=1 ;;
     --unpacked) is_unpacked=1 ;;
     --) shift && break ;;
@@ -40,14 +41,13 @@ for line in "${lines[@]}"; do
   mirror "socketio/$line" "$suite/$line.json" $suite bindings/node/test
   [[ $is_unpacked ]] || unpack_tarballs "$root"/bindings/node/npm/*.tgz
   for word in "${words[@]}"; do
-    [[ $line == "${lines[0]}" || ! $word =~ kill|delay ]] || continue
+    [[ $line == "${lines[0]}" || $word != kill ]] || continue
     [[ $line == newest || $word != balancers ]] || continue
     echo "== Socket.IO $(node -p 'require("./node_modules/socket.io/package.json").version'): $word"
     case $word in
       types) types ;;
-      kill) timeout 600 node $tests/kill.mjs ;;
       compare) SOCKET_IO_LINE=$line node $suite/compare/main.mjs "$root/docs/reference/socket.io-adapter.md" "$@" ;;
-      balancers | delay) node "$suite/$word.mjs" "$@" ;;
+      balancers) node $suite/balancers.mjs "$@" ;;
       *) timeout 600 node --test-reporter=spec "$tests/$word.test.mjs" ;;
     esac
     if (($? == 0)); then passed=$((passed + 1)); else failed=$((failed + 1)) && echo "FAILED  $word on the $line"; fi

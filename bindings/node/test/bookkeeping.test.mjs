@@ -2,18 +2,15 @@
 // They must not reject, and must take effect afterwards.
 // Invariant: the other voter is stopped, never killed.
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { test } from "node:test";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";
-import { cluster, until } from "./cluster.mjs";
+import { cluster, place, until } from "./cluster.mjs";
 
 test("listings and counts outlast a halt, and other writes reject", async (t) => {
   const members = await cluster(t, 1);
   const [other] = members;
   // A folder of its own, so that it cannot go on without the other.
-  const locks = mkdtempSync(join(tmpdir(), "quorate-test-"));
+  const locks = place();
   const config = `[node]\nlock_dir = ${JSON.stringify(locks)}\n[consensus]\nrequest_timeout = "1s"`;
   const presence = new ClusterPresence({
     secret: members.secret,
@@ -21,10 +18,7 @@ test("listings and counts outlast a halt, and other writes reject", async (t) =>
     config,
   });
   const [node, driver] = [new Node(presence), new ClusterDriver(presence)];
-  t.after(async () => {
-    await Promise.all([presence.shutdown(), node.leave()]);
-    rmSync(locks, { recursive: true, force: true });
-  });
+  t.after(() => Promise.all([presence.shutdown(), node.leave()]));
   await driver.boot();
   await until("two vote", async () => (await node.status()).voters.length === 2);
   const [kept, closed] = ["kept", "closed"].map((roomId) => ({ roomId, name: "game", processId: "p", clients: 1 }));

@@ -1,63 +1,41 @@
-// Clusters of several processes for the tests.
-// Owns: starting and ending the processes, each of which runs `member.mjs` and does what it is told. Does not own: any check.
-// Invariant: no process outlives the test that started it.
+// Clusters of several processes for the tests. Each process runs `member.mjs`, and ends with the test that has started it.
 import assert from "node:assert/strict";
-import { fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join as path } from "node:path";
-import { fileURLToPath } from "node:url";
+import { Script } from "../../../cluster-tests/rig/launch.mjs";
+import { expect } from "../../../cluster-tests/rig/steps.mjs";
 
-const MEMBER = fileURLToPath(new URL("member.mjs", import.meta.url));
+export { newFolder as place } from "../../../cluster-tests/rig/launch.mjs";
+
+const MEMBER = new URL("member.mjs", import.meta.url);
 
 /** With `QUORATE_TEST_LIGHT=1`, the nodes under test are light nodes, beside one more process that has the only copy. */
 export const IS_LIGHT = process.env.QUORATE_TEST_LIGHT === "1";
 if (IS_LIGHT) process.env.QUORATE_COPY = "never";
 
+/** The options of a test that only the long run has time for. The gate sets `QUICK_TESTS`. */
+export const LONG = { skip: Boolean(process.env.QUICK_TESTS) && "takes too long" };
+
 /** A process with a presence and a node on it, or another program that answers calls. */
-export class Member {
-  /** `dataMax` is how many bytes the system lets the process use. `keepsErrors` puts standard error in `errors`. */
+export class Member extends Script {
+  /** `dataMax` is how many bytes the system lets the process use. `keepsErrors` hides its standard error. */
   constructor(options, env = {}, { program = MEMBER, dataMax = 0, keepsErrors = false } = {}) {
-    const execArgv = ["-c", `ulimit -d ${Math.floor(dataMax / 1024)} && exec "$0" "$@"`, process.execPath];
-    this.child = fork(program, [JSON.stringify(options)], {
-      ...(dataMax ? { execPath: "sh", execArgv } : {}),
-      env: { ...process.env, ...env },
-      stdio: ["ignore", "inherit", keepsErrors ? "pipe" : "inherit", "ipc"],
-    });
-    this.errors = "";
-    this.child.stderr?.on("data", (text) => (this.errors += text));
-    this.calls = new Map();
-    this.count = 0;
-    this.ended = new Promise((resolve) => this.child.once("exit", (code, signal) => resolve(signal ?? code)));
-    // A process that ends by itself fails the test at once. Linux ends a stopped one by SIGHUP when the shell that started the test
-    // ends before it.
-    this.ended.then((how) => this.calls.forEach(({ reject }) => reject(new Error(`the process ended with ${how}`))));
-    this.child.on("message", ({ call, value, error }) => {
-      const { resolve, reject } = this.calls.get(call);
-      this.calls.delete(call);
-      if (error) reject(Object.assign(new Error(error.message), { code: error.code }));
-      else resolve(value);
-    });
+    const limit = dataMax ? ["sh", "-c", `ulimit -d ${Math.floor(dataMax / 1024)} && exec "$0" "$@"`] : [];
+    super(program, options, { node: [...limit, process.execPath], env, showsErrors: !keepsErrors });
   }
 
-  /** Calls `name` of the presence ("presence.get"), of the node ("node.get") or of `member.mjs` itself. */
+  /** Calls `name` of the presence ("presence.get"), of the node ("node.get") or of the program itself. */
   call(name, ...args) {
-    return new Promise((resolve, reject) => {
-      const call = this.count++;
-      this.calls.set(call, { resolve, reject });
-      this.child.send({ call, name, args });
-    });
+    return this.ask(name, ...args);
+  }
+
+  /** Runs a function in a program that has the call `run`. It can use only its arguments. */
+  run(act, ...args) {
+    return this.ask("run", String(act), ...args);
   }
 
   /** Lets the process leave its cluster and end. */
   async stop() {
     await this.call("shutdown");
-    return this.ended;
-  }
-
-  kill(signal = "SIGKILL") {
-    if (this.child.exitCode === null) this.child.kill(signal);
     return this.ended;
   }
 }
@@ -68,8 +46,7 @@ export async function startReplica(options = {}) {
   const replica = new Member({ ...options, secret }, { QUORATE_COPY: "always" });
   await replica.call("node.ready");
   const seeds = [(await replica.call("node.status")).node.address];
-  replica.child.unref();
-  replica.child.channel.unref();
+  replica.unref();
   return Object.assign(replica, { options: { secret, seeds } });
 }
 
@@ -94,16 +71,6 @@ export async function cluster(t, count) {
   return Object.assign(members, { secret });
 }
 
-const places = [];
-// Not in a hook of a test: processes write there until a later hook ends them, and a hook that fails skips the later ones.
-process.once("exit", () => places.forEach((folder) => rmSync(folder, { recursive: true, force: true, maxRetries: 5 })));
-
-/** A folder that is gone when the tests of this file have ended. */
-export function place() {
-  places.push(mkdtempSync(path(tmpdir(), "quorate-test-")));
-  return places.at(-1);
-}
-
 /** Added to the environment of a process, this hides from it that a test has started it. */
 export const NO_TEST = { NODE_TEST_CONTEXT: undefined, NODE_TEST_WORKER_ID: undefined, QUORATE_TEST_RUN: undefined, npm_lifecycle_event: undefined };
 
@@ -124,12 +91,4 @@ async function join([first], secret, seeds) {
 }
 
 /** Waits until `holds` gives something true. */
-export async function until(what, holds, timeoutMs = 10_000) {
-  const deadline = Date.now() + timeoutMs;
-  for (;;) {
-    const value = await holds();
-    if (value) return value;
-    if (Date.now() > deadline) throw new Error(`not within ${timeoutMs / 1_000} s: ${what}`);
-    await new Promise((resolve) => setTimeout(resolve, 20));
-  }
-}
+export const until = (what, holds, limitMs = 10_000) => expect(what, holds, limitMs);

@@ -1,8 +1,7 @@
 // A Colyseus server from `defineServer` on a hosting platform. `cluster-tests/run compat colyseus` has the longer checks.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { test } from "node:test";
+import { runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 import { make } from "../lib/colyseus/index.cjs";
 import { place, until } from "./cluster.mjs";
 import { COLYSEUS, EXAMPLE, play, startGame } from "./colyseus/games.mjs";
@@ -67,20 +66,17 @@ test("defineServer keeps a test from the fleet of its variables", COLYSEUS, asyn
   assert.match(await game.run(async ({ node }) => (await node.status()).cluster.id), /own/);
 });
 
-test("a server that throws while its node waits for a cluster exits", COLYSEUS, async (t) => {
+test("a server that throws while its node waits for a cluster exits", COLYSEUS, async () => {
   const url = `quorate://${SECRET}@127.0.0.1:1/absent?join_only=true`;
   const program = `import { defineServer } from "quorate/colyseus";
     defineServer({ rooms: {}, quorate: { url: "${url}", isolateTests: false } });
     setTimeout(() => { throw new Error("a bug"); }, 200);`;
-  const env = { ...process.env, QUORATE_RENDEZVOUS: place() };
+  const env = { QUORATE_RENDEZVOUS: place() };
   const words = ["--preserve-symlinks", "--input-type=module", "--eval", program];
-  const server = spawn(process.execPath, words, { cwd: EXAMPLE, env, stdio: ["ignore", "ignore", "pipe"] });
-  t.after(() => server.kill("SIGKILL"));
-  let errors = "";
-  server.stderr.on("data", (data) => (errors += data));
-  assert.deepEqual(await once(server, "close", { signal: AbortSignal.timeout(60_000) }), [1, null]);
-  assert.match(errors, /a bug/);
-  assert.doesNotMatch(errors, /TRYAGAIN/, "no call of the shutdown waits for its timeout");
+  const { code, stderr } = await runToEnd([process.execPath, ...words], { cwd: EXAMPLE, env, limitMs: 60_000 });
+  assert.equal(code, 1);
+  assert.match(stderr, /a bug/);
+  assert.doesNotMatch(stderr, /TRYAGAIN/, "no call of the shutdown waits for its timeout");
 });
 
 test("keepPublicAddress keeps it for movable rooms", COLYSEUS, async (t) => {

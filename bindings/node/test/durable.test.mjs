@@ -1,12 +1,11 @@
 // What a game has waited for survives the loss of its only container, and an outage of the store does not stop the game.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
 import { renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { freeUdpPort } from "../../../cluster-tests/rig/launch.mjs";
 import { Bucket } from "../../../cluster-tests/rig/bucket.mjs";
 import { IS_LIGHT, Member, NO_TEST, place, until } from "./cluster.mjs";
 
@@ -17,11 +16,8 @@ const WAYS = ["room", "claim", "key"];
 
 /** Starts a container with an empty disk, and one process for each value of `QUORATE_COPY` in `copies`. `store` is a folder or a bucket. */
 async function container(t, store, copies) {
-  const socket = createSocket("udp4").bind(0, "127.0.0.1");
-  await once(socket, "listening");
   const address = store.env?.QUORATE_STORE ?? pathToFileURL(store);
-  const url = `quorate://${"5d".repeat(32)}@127.0.0.1:${socket.address().port}/durable?store=${address}`;
-  await once(socket.close(), "close");
+  const url = `quorate://${"5d".repeat(32)}@127.0.0.1:${await freeUdpPort()}/durable?store=${address}`;
   const NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --preserve-symlinks`;
   const env = { ...NO_TEST, NODE_OPTIONS, QUORATE_URL: url, TMPDIR: place(), QUORATE_RENDEZVOUS: place() };
   const members = [];

@@ -1,10 +1,11 @@
 // A process of a fleet hands over however it ends, and keeps its exit code.
 import assert from "node:assert/strict";
-import { execFile, spawn, spawnSync } from "node:child_process";
+import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { Program, runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 import { IS_LIGHT, Member, place } from "./cluster.mjs";
 
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
@@ -24,12 +25,10 @@ async function runBeside(peer, ending, wrapper = []) {
     while ((await node.status()).voters.length < 2) await new Promise((resolve) => setTimeout(resolve, 20));
     const alive = setInterval(() => {}, 1e6);
     ${ending}`;
-  const [file, ...words] = [...wrapper, process.execPath, "--input-type=module", "-e", program];
+  const command = [...wrapper, process.execPath, "--input-type=module", "-e", program];
   // With a lock folder of its own, as on another machine, nothing proves its death.
-  const options = { cwd: PACKAGE, env: { ...process.env, TMPDIR: place() }, timeout: 40_000, killSignal: "SIGKILL" };
-  return new Promise((resolve) =>
-    execFile(file, words, options, (error, out) => resolve([error ? (error.code ?? error.signal) : 0, out.trim()])),
-  );
+  const options = { cwd: PACKAGE, env: { TMPDIR: place() }, limitMs: 40_000 };
+  return runToEnd(command, options).then(({ code, stdout }) => [code, stdout.trim()]);
 }
 
 for (const [what, ending, expected, wrapper] of [
@@ -74,7 +73,10 @@ test("an exit closes the game's port and its connections before it waits for the
     const node = await Node.start({ secret: "${SECRET}" });
     node.handle.shared.native.leaveNow = () => readSync(0, Buffer.alloc(1));
     const server = createServer(() => process.exit(3)).listen(0, "127.0.0.1", () => console.log(server.address().port));`;
-  const child = spawn(process.execPath, ["--input-type=module", "-e", program], { cwd: PACKAGE });
+  const { child } = new Program([process.execPath, "--input-type=module", "-e", program], {
+    cwd: PACKAGE,
+    hasInput: true,
+  });
   t.after(() => child.kill("SIGKILL"));
   const deadline = { signal: AbortSignal.timeout(30_000) };
   const port = Number(await once(child.stdout, "data", deadline));

@@ -1,20 +1,17 @@
 // When a process ends: nothing of this package holds it, but a call under way.
 // Owns: small programs that are run to their end. Does not own: what they call. Invariant: none may need the time limit.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 
 const folder = fileURLToPath(new URL("..", import.meta.url));
 
 /** Runs a program and gives its exit code and what it printed. */
-function run(program) {
+async function run(program) {
   const args = ["--input-type=module", "-e", `import { ClusterPresence, Node } from "quorate";\n${program}`];
-  return new Promise((resolve) => {
-    execFile(process.execPath, args, { cwd: folder, timeout: 20_000 }, (error, out, err) => {
-      resolve({ code: error ? (error.code ?? error.signal) : 0, out: out.trim(), err: err.trim() });
-    });
-  });
+  const { code, stdout, stderr } = await runToEnd([process.execPath, ...args], { cwd: folder, limitMs: 20_000 });
+  return { code, out: stdout.trim(), err: stderr.trim() };
 }
 
 for (const [what, program, out] of [

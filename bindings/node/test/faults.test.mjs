@@ -9,7 +9,7 @@ import { fileURLToPath } from "node:url";
 import { judge } from "../lib/colyseus/faults/verdict.cjs";
 import { Fleet } from "../testing.cjs";
 import { randomOf } from "./parity/generate.cjs";
-import { place, until } from "./cluster.mjs";
+import { LONG, place, until } from "./cluster.mjs";
 import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
 
 /** Returns the number of the crash after which a room is set aside, or 0. `stageAt` says how far the room gets. */
@@ -70,11 +70,17 @@ const ENDS = [
 test("a crash waits for the monitor, and keeps its signal", { skip: process.platform === "win32" }, async () => {
   const monitor = `
     const addon = require("../lib/native.cjs");
-    setInterval(() => addon.heldCrash() && addon.releaseCrashes(require("node:fs").writeSync(1, "seen")), 5);`;
+    setInterval(() => addon.heldCrash() && addon.releaseCrashes(require("node:fs").writeSync(1, "seen")), 5);
+    const started = require("node:worker_threads").workerData;
+    Atomics.store(started, 0, 1);
+    Atomics.notify(started, 0);`;
   for (const [code, signal, isSeen, first = ""] of ENDS) {
+    // A thread that is just starting could take a signal that is sent to the whole process.
     const program = `
       const addon = require("../lib/native.cjs");
-      new worker_threads.Worker(${JSON.stringify(monitor)}, { eval: true }).unref();
+      const started = new Int32Array(new SharedArrayBuffer(4));
+      new worker_threads.Worker(${JSON.stringify(monitor)}, { eval: true, workerData: started }).unref();
+      Atomics.wait(started, 0, 0);
       ${first};
       addon.holdCrashes();
       ${code}`;
@@ -87,7 +93,7 @@ test("a crash waits for the monitor, and keeps its signal", { skip: process.plat
   }
 });
 
-const SLOW = { skip: COLYSEUS.skip || (Boolean(process.env.QUICK_TESTS) && "takes too long") };
+const SLOW = { skip: COLYSEUS.skip || LONG.skip };
 
 test("a process outlives a long job outside rooms, and a debugger's pause in one", SLOW, async (t) => {
   const game = await startGame(t, { quorate: { alone: true, hangTimeoutMs: 2_000 } });
@@ -157,9 +163,8 @@ for (const code of [0, 1]) {
     const room = await play(t, game, "exiting");
     if (code) await room.add();
     room.leave();
-    await once(game.child, "close");
-    assert.equal(await game.ended, code);
-    const faults = game.errors.match(/(?<=\[QUORATE_ROOM_FAULT\] QuorateWarning: ).*?(?= ends )/g);
+    assert.equal(await game.finished, code);
+    const faults = game.stderr.match(/(?<=\[QUORATE_ROOM_FAULT\] QuorateWarning: ).*?(?= ends )/g);
     assert.deepEqual(faults, code ? [`the room ${room.roomId} ('exiting')`] : null);
   });
 }

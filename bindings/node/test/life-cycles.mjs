@@ -1,13 +1,13 @@
 // Repeats one life cycle, and prints the process' resources after a warm-up and at the end, as JSON.
 // Usage: node --expose-gc life-cycles.mjs CYCLE COUNT MEBIBYTES. It reads /proc, so it needs Linux.
 import { randomBytes } from "node:crypto";
-import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Worker, isMainThread, parentPort, workerData } from "node:worker_threads";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";
+import { freeUdpPort } from "../../../cluster-tests/rig/launch.mjs";
 
 const [cycle, count, mebibytes] = isMainThread ? process.argv.slice(2) : workerData;
 const folder = process.env.QUORATE_RENDEZVOUS;
@@ -24,14 +24,6 @@ async function useEverything(node) {
   await node.follow("online")[Symbol.asyncIterator]().next();
   const { shared } = node.handle;
   await shared.ask((call) => shared.native.httpGet(call, "/status"));
-}
-
-async function freePort() {
-  const socket = createSocket("udp4").bind(0, "127.0.0.1");
-  await once(socket, "listening");
-  const { port } = socket.address();
-  await once(socket.close(), "close");
-  return port;
 }
 
 /** The nodes that have left. A program may keep such an object, and that must not keep the node's resources. */
@@ -53,7 +45,7 @@ async function inWorker(how) {
   await Promise.all([worker.terminate(), ended]);
 }
 
-const url = `quorate://${randomBytes(32).toString("hex")}@127.0.0.1:${await freePort()}/cycles`;
+const url = `quorate://${randomBytes(32).toString("hex")}@127.0.0.1:${await freeUdpPort()}/cycles`;
 let presence;
 
 const CYCLES = {

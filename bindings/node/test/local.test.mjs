@@ -2,12 +2,11 @@
 // Owns: a copy of the package as it is installed. Does not own: what calls resolve with; those are the tests of the addon, run on the
 // copy. Invariant: no addon can be found from there.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, before, test } from "node:test";
+import { before, test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { newFolder, runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 
 const own = (name) => fileURLToPath(new URL(name, import.meta.url));
 const { files } = JSON.parse(readFileSync(own("../package.json"), "utf8"));
@@ -19,24 +18,20 @@ let folder;
 const runOn = (name) => writeFileSync(join(folder, "node_modules/quorate/lib/platform.cjs"), `exports.platform = "${name}";`);
 
 before(() => {
-  folder = mkdtempSync(join(tmpdir(), "quorate-local-"));
+  folder = newFolder();
   const installed = join(folder, "node_modules", "quorate");
   mkdirSync(installed, { recursive: true });
   for (const name of [...files, "package.json"]) cpSync(own(`../${name}`), join(installed, name), { recursive: true });
   for (const name of ["presence", "driver", "node"]) cpSync(own(`${name}.test.mjs`), join(folder, `${name}.test.mjs`));
-  cpSync(own("cluster.mjs"), join(folder, "cluster.mjs"));
+  writeFileSync(join(folder, "cluster.mjs"), `export * from "${new URL("cluster.mjs", import.meta.url)}";`);
   runOn(platform);
 });
-after(() => rmSync(folder, { recursive: true, force: true }));
 
 /** Runs a program in the folder of the copy; gives its exit code and what it printed. */
-function run(...words) {
-  const { NAPI_RS_NATIVE_LIBRARY_PATH: _addon, NODE_TEST_CONTEXT: _test, ...env } = process.env;
-  return new Promise((resolve) => {
-    execFile(process.execPath, words, { cwd: folder, env, timeout: 60_000 }, (error, out, err) => {
-      resolve({ code: error ? (error.code ?? error.signal) : 0, out: out.trim(), err: err.trim() });
-    });
-  });
+async function run(...words) {
+  const env = { NAPI_RS_NATIVE_LIBRARY_PATH: undefined, NODE_TEST_CONTEXT: undefined };
+  const { code, stdout, stderr } = await runToEnd([process.execPath, ...words], { cwd: folder, env, limitMs: 60_000 });
+  return { code, out: stdout.trim(), err: stderr.trim() };
 }
 
 const evaluate = (program) => run("--input-type=module", "-e", `import { ClusterPresence } from "quorate";\n${program}`);

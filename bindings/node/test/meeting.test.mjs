@@ -2,9 +2,8 @@
 // Owns: that they form one cluster, that two names are two clusters, and that restarts keep the state. Does not own: how they
 // meet. Invariant: they meet in a folder of the test's own, not where the developer's processes do.
 import assert from "node:assert/strict";
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
 import { test } from "node:test";
+import { freeUdpPort } from "../../../cluster-tests/rig/launch.mjs";
 import { meeting, place, until } from "./cluster.mjs";
 
 test("processes without options are one cluster, and go on when all but one are gone", async (t) => {
@@ -70,11 +69,8 @@ test("the state outlives all processes, unless an option says otherwise", async 
 });
 
 test("processes of two machines are one cluster by QUORATE_URL alone, which no status shows", async (t) => {
-  const socket = createSocket("udp4").bind(0, "127.0.0.1");
-  await once(socket, "listening");
   const secret = "5e".repeat(32);
-  const env = { QUORATE_URL: `quorate://${secret}@127.0.0.1:${socket.address().port}/fleet` };
-  socket.close();
+  const env = { QUORATE_URL: `quorate://${secret}@127.0.0.1:${await freeUdpPort()}/fleet` };
   const all = (await Promise.all([meeting(t, place(), [{}, {}], 0, env), meeting(t, place(), [{}], 0, env)])).flat();
   const statuses = await Promise.all(all.map((member) => member.call("node.status")));
   assert.equal(new Set(statuses.map(({ cluster }) => `${cluster.id} ${cluster.formation}`)).size, 1);

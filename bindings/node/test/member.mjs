@@ -2,8 +2,9 @@
 // Owns: the messages that it has received. Does not own: any check. Invariant: it ends when its parent does.
 import { existsSync } from "node:fs";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";
+import { answer, readSettings } from "../../../cluster-tests/rig/answer.mjs";
 
-const presence = new ClusterPresence(JSON.parse(process.argv[2]));
+const presence = new ClusterPresence(readSettings());
 const node = new Node(presence);
 const driver = new ClusterDriver(presence);
 const received = [];
@@ -106,16 +107,10 @@ const own = {
 function find(name) {
   const [object, method] = name.split(".");
   if (method === undefined) return own[object];
+  // It resolves to the presence, which cannot be sent.
+  if (name === "presence.subscribe") return (...args) => presence.subscribe(...args).then(() => null);
   const target = object === "presence" ? presence : node;
   return target[method].bind(target);
 }
 
-process.on("message", async ({ call, name, args }) => {
-  try {
-    const value = await find(name)(...args);
-    process.send({ call, value: name === "presence.subscribe" ? null : value });
-  } catch (error) {
-    process.send({ call, error: { message: error.message, code: error.code } });
-  }
-});
-process.on("disconnect", () => process.exit(0));
+answer(new Proxy({}, { get: (_, name) => find(name) }));

@@ -2,12 +2,9 @@
 // Invariant: every node leaves.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { test } from "node:test";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";
-import { meeting, until } from "./cluster.mjs";
+import { meeting, place, until } from "./cluster.mjs";
 
 const value = "x".repeat(4000);
 const script = "return redis.call('SET', KEYS[1], ARGV[1])";
@@ -51,19 +48,10 @@ test("each type fills the state, and rooms are listed all the same", async (t) =
 const onLinux = { skip: process.platform !== "linux" && "only Linux tells a process of its limits" };
 
 test("full processes with 400 MB each survive, restart, and take in a new one", onLinux, async (t) => {
-  const [dataMax, folder] = [400_000_000, mkdtempSync(join(tmpdir(), "quorate-memory-"))];
-  const all = [];
-  t.after(async () => {
-    await Promise.all(all.map((member) => member.kill()));
-    rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
-  });
+  const [dataMax, folder] = [400_000_000, place()];
   // Only the full tier fills the default limit, which takes a minute in a debug build.
   const options = process.env.QUICK_TESTS === "1" ? { config: '[cluster]\nstate_max = "16 MiB"' } : {};
-  const start = async (count) => {
-    const members = await meeting(t, folder, Array(count).fill(options), dataMax);
-    all.push(...members);
-    return members;
-  };
+  const start = (count) => meeting(t, folder, Array(count).fill(options), dataMax);
   const usage = async (member) => {
     await member.call("node.command", "DBSIZE");
     const { state_bytes, state_max_bytes } = await member.call("node.status");

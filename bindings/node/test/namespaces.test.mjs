@@ -13,8 +13,6 @@ const room = (roomId, processId) => ({ roomId, processId, name: "game", clients:
 for (const copy of ["always", "never"]) {
   test(`the rooms and counts of a namespace end with their process, with QUORATE_COPY=${copy}`, async (t) => {
     const replica = await startReplica();
-    // The end of the test waits for this process.
-    replica.child.ref();
     const options = { ...replica.options, ...KEYS, vote: false };
     const [doomed, watcher] = [0, 1].map(() => new Member(options, { QUORATE_COPY: copy }));
     t.after(() => Promise.all([replica, doomed, watcher].map((member) => member.kill())));
@@ -54,8 +52,6 @@ test("the status page and the options for Redis clients follow the namespace", a
 
 test("movable rooms stay within their namespace, in a deploy and after a crash", COLYSEUS, async (t) => {
   const replica = await startReplica();
-  // The end of the test waits for this process.
-  replica.child.ref();
   t.after(() => replica.kill());
   const start = (keys) =>
     startGame(
@@ -75,7 +71,7 @@ test("movable rooms stay within their namespace, in a deploy and after a crash",
   assert.equal(await first.ended, 0);
   assert.deepEqual([await hosts(second), await listed(second), await listed(stranger)], [1, ["482913"], []]);
 
-  assert.doesNotMatch(first.errors, /QUORATE_OTHER_KEYS/);
+  assert.doesNotMatch(first.stderr, /QUORATE_OTHER_KEYS/);
 
   await second.kill();
   const third = await start(KEYS);
@@ -84,7 +80,7 @@ test("movable rooms stay within their namespace, in a deploy and after a crash",
   assert.equal(await third.run(async ({ matchMaker }) => (await matchMaker.joinById(482913)).roomId), "482913");
 
   third.child.kill("SIGTERM");
-  await until("the last process of its namespace warns", () => third.errors.includes("QUORATE_OTHER_KEYS"), 30_000);
+  await until("the last process of its namespace warns", () => third.stderr.includes("QUORATE_OTHER_KEYS"), 30_000);
 });
 
 test("a player reaches a plain room with a numeric id through another process", COLYSEUS, async (t) => {

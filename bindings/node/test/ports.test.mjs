@@ -1,7 +1,6 @@
 // The page and the Redis ports of embedded nodes, and `npx quorate`.
 // Invariant: it uses only ports that its own nodes chose.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { statSync } from "node:fs";
 import { createServer } from "node:http";
@@ -10,6 +9,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { Program, runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 import { Node } from "../index.mjs";
 import { meeting, place, until } from "./cluster.mjs";
 
@@ -83,14 +83,11 @@ test("processes share their ports, and one takes them over after a kill", async 
 test("a port that another program has is a warning", async (t) => {
   const taken = await listen(t, () => {});
   const script = `new (require("../index.cjs").Node)({ alone: true, http: "${taken}" }); setTimeout(() => {}, 60_000)`;
-  const child = execFile(process.execPath, ["-e", script], {
-    cwd: fileURLToPath(new URL(".", import.meta.url)),
-    env: { ...process.env, QUORATE_LOG: "warn" },
-  });
+  const options = { cwd: new URL(".", import.meta.url), env: { QUORATE_LOG: "warn" } };
+  const child = new Program([process.execPath, "-e", script], options);
   t.after(() => child.kill());
-  for await (const line of createInterface({ input: child.stderr }))
-    if (line.includes(`the HTTP port ${taken} is in use`)) return;
-  assert.fail("there was no warning");
+  await child.says(new RegExp(`the HTTP port ${taken} is in use`));
+  assert.match(child.stderr, /is in use/);
 });
 
 test("the handler serves the page under any path, and only what reads", async (t) => {
@@ -135,13 +132,11 @@ test("clients of this process get a port with a password, before the node is rea
 test("npx quorate reaches a cluster by its name", async (t) => {
   const folder = place();
   const program = fileURLToPath(new URL("../bin/quorate.cjs", import.meta.url));
-  const env = { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
-  const quorate = (...words) =>
-    new Promise((resolve) =>
-      execFile(process.execPath, [program, ...words], { env }, (error, out, text) =>
-        resolve({ code: error?.code ?? 0, out, text }),
-      ),
-    );
+  const env = { QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
+  const quorate = async (...words) => {
+    const { code, stdout, stderr } = await runToEnd([process.execPath, program, ...words], { env });
+    return { code, out: stdout, text: stderr };
+  };
   await meeting(t, folder, [
     { cluster: "chess", name: "a" },
     { cluster: "chess", name: "b" },

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { ClusterPresence } from "quorate";
-import { IS_LIGHT, ownCluster } from "./cluster.mjs";
+import { IS_LIGHT, ownCluster, until } from "./cluster.mjs";
 
 let presence;
 /** A presence does not keep the event loop alive; what waits for a message alone does not either. */
@@ -27,13 +27,7 @@ async function listen(topic, by = presence) {
   return { seen, count: (count) => eventually(() => seen.length >= count) };
 }
 
-async function eventually(holds) {
-  const deadline = Date.now() + 5_000;
-  while (!holds()) {
-    assert.ok(Date.now() < deadline, "not within 5 s");
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
-}
+const eventually = (holds) => until(String(holds), holds, 5_000);
 
 test("a constructor returns at once and calls wait for the node", async (t) => {
   const early = new ClusterPresence({ ...(await ownCluster()), name: "early" });

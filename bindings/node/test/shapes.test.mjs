@@ -1,9 +1,8 @@
 // Moves rooms in the shapes of real games. `cluster-tests/run compat colyseus shapes` also does so on Colyseus 0.17.
-import { execFile } from "node:child_process";
 import { cpSync, existsSync, readFileSync, rmSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
+import { run } from "../../../cluster-tests/rig/launch.mjs";
 import { platform } from "../lib/platform.cjs";
 
 const pathOf = (file) => fileURLToPath(new URL(file, import.meta.url));
@@ -17,9 +16,5 @@ test("rooms in the shapes of real games move", { skip }, async (t) => {
   for (const file of ["package.json", ...files]) cpSync(pathOf(`../${file}`), `${copy}/${file}`, { recursive: true });
   const env = { NAPI_RS_NATIVE_LIBRARY_PATH: pathOf(`../quorate.${platform}.node`), ...process.env };
   // The rooms throw uncaught errors on purpose, which the test runner would take for failures.
-  await promisify(execFile)(process.execPath, ["shapes.mjs"], { cwd: pathOf("shapes"), env, timeout: 900_000 }).catch(
-    (error) => {
-      throw new Error(`${error.message}\n${error.stdout}`);
-    },
-  );
+  await run([process.execPath, "shapes.mjs"], { cwd: pathOf("shapes"), env, limitMs: 900_000 });
 });

@@ -1,13 +1,12 @@
 // The start of a Colyseus server: it disturbs no running process, and does its slow work once.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
 import { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { IS_LIGHT, Member, place, until } from "./cluster.mjs";
+import { freeUdpPort } from "../../../cluster-tests/rig/launch.mjs";
+import { IS_LIGHT, LONG, Member, place, until } from "./cluster.mjs";
 import { COLYSEUS, play } from "./colyseus/games.mjs";
 
 const program = fileURLToPath(new URL("colyseus/starting.mjs", import.meta.url));
@@ -18,12 +17,13 @@ const rule = (_, at) => `function rule${at}(room) { room.gold += ${at + 1}; retu
 writeFileSync(RULES, `module.exports = [${Array.from({ length: RULE_COUNT }, rule)}];`);
 
 const IN_FLEET = { skip: COLYSEUS.skip || (IS_LIGHT && "light nodes have no vote") };
+/** The gate has time for only the first kind of each test. */
+const kinds = (all) => (LONG.skip ? all.slice(0, 1) : all);
 
 function define(t, options, env = {}) {
   const own = { NODE_OPTIONS: "--preserve-symlinks", QUORATE_LOG: "off", TMPDIR: place(), RULES, ...env };
   const game = new Member({ isolateTests: false, ...options }, own, { program, keepsErrors: true });
   t.after(() => game.kill());
-  game.run = (act, ...args) => game.call("run", String(act), ...args);
   return game;
 }
 
@@ -35,10 +35,7 @@ async function listen(game) {
 }
 
 async function freeUrl(query = "") {
-  const socket = createSocket("udp4").bind(0, "127.0.0.1");
-  await once(socket, "listening");
-  const { port } = socket.address();
-  await once(socket.close(), "close");
+  const port = await freeUdpPort();
   return `quorate://${randomBytes(32).toString("hex")}@127.0.0.1:${port}/starts${query}`;
 }
 
@@ -80,7 +77,7 @@ test("a restart uses the results in its folder, unless they are damaged", COLYSE
   await until("the results are replaced", () => statSync(file).size > 1_000, PATIENCE_MS);
 });
 
-for (const KIND of ["defineServer", "classes"]) {
+for (const KIND of kinds(["defineServer", "classes"])) {
   test(`a process of ${KIND} gets its vote only when it listens, also after a call`, IN_FLEET, async (t) => {
     const [options, env] = [{ url: await freeUrl() }, { KIND, TMPDIR: place() }];
     const running = await listen(define(t, options, env));
@@ -98,7 +95,7 @@ for (const KIND of ["defineServer", "classes"]) {
   });
 }
 
-for (const KIND of ["loader", "bootless"]) {
+for (const KIND of kinds(["loader", "bootless"])) {
   test(`a process of ${KIND} gets its vote with its first call, or once its port is open`, IN_FLEET, async (t) => {
     const [options, env] = [{ url: await freeUrl() }, { KIND }];
     const running = await listen(define(t, options, env));
@@ -114,14 +111,14 @@ for (const KIND of ["loader", "bootless"]) {
   });
 }
 
-for (const KIND of ["defineServer", "classes", "loader", "bootless"]) {
+for (const KIND of kinds(["defineServer", "classes", "loader", "bootless"])) {
   test(`a process of ${KIND} that never listens ends by itself, or quietly at a signal`, IN_FLEET, async (t) => {
     for (const end of [({ child }) => child.disconnect(), (game) => game.kill("SIGTERM")]) {
       const game = define(t, { url: await freeUrl() }, { KIND, STAYS: "1" });
       await game.run(() => {});
       end(game);
       await until("it has ended", () => game.child.exitCode !== null, PATIENCE_MS);
-      assert.deepEqual([game.child.exitCode, game.errors], [0, ""]);
+      assert.deepEqual([game.child.exitCode, game.stderr], [0, ""]);
     }
   });
 }
@@ -147,7 +144,7 @@ test("a container without its files finds the lease free, and the analysis in th
   await until("the results are stored", () => existsSync(join(store, "head.analysis")), PATIENCE_MS);
   await first.kill();
   const second = await listen(define(t, options, { QUORATE_LOG: "info" }));
-  assert.match(second.errors, PROOF);
+  assert.match(second.stderr, PROOF);
   assert.equal(second.parsed, 0);
   assert.equal(await second.run(({ presence }) => presence.get("key")), "kept");
   assert.match((await statusOf(second)).problems.join(), /may be lost/);
@@ -157,10 +154,10 @@ test("a container without its files finds the lease free, and the analysis in th
   const listening = listen(third);
   await until(
     "it waits for a holder that is only paused",
-    () => /waiting for the store/.test(third.errors),
+    () => /waiting for the store/.test(third.stderr),
     PATIENCE_MS,
   );
   await second.kill();
   assert.equal(await (await listening).run(({ presence }) => presence.get("key")), "kept");
-  assert.doesNotMatch(third.errors, PROOF);
+  assert.doesNotMatch(third.stderr, PROOF);
 });

@@ -1,10 +1,10 @@
 // `quorate/testing` and `quorate chaos`, with the shop of the manual as the game.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { readFileSync, readdirSync } from "node:fs";
 import { describe, it } from "node:test";
 import { fileURLToPath } from "node:url";
 import { Fleet } from "quorate/testing";
+import { runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 import { place } from "./cluster.mjs";
 
 const cwd = fileURLToPath(new URL("..", import.meta.url));
@@ -14,11 +14,7 @@ const program = (text) => [process.execPath, "--input-type=module", "--eval", te
 // These fleets have no other replica.
 delete process.env.QUORATE_COPY;
 
-const chaos = (...words) =>
-  new Promise((resolve) => {
-    const done = (error, stdout, stderr) => resolve({ code: error?.code ?? 0, stdout, stderr });
-    execFile(process.execPath, ["bin/quorate.cjs", "chaos", ...words], { cwd }, done);
-  });
+const chaos = (...words) => runToEnd([process.execPath, "bin/quorate.cjs", "chaos", ...words], { cwd });
 
 describe("a test fleet", { concurrency: true }, () => {
   it("shows the manual's mistake, restarts a machine, and leaves nothing behind", async () => {

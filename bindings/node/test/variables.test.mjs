@@ -1,13 +1,11 @@
 // A process joins the fleet that `process.env` names, whenever and wherever the variable is set.
 // Invariant: no program here knows that a test has started it, unless the test says so.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
 import { readdirSync, writeFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { freeUdpPort, runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 import { Member, NO_TEST, place } from "./cluster.mjs";
 
 const at = (path) => new URL(`../${path}`, import.meta.url);
@@ -20,22 +18,17 @@ const NEXT_TICK = "await new Promise(setImmediate);";
 delete process.env.QUORATE_COPY;
 
 async function newUrl() {
-  const socket = createSocket("udp4").bind(0, "127.0.0.1");
-  await once(socket, "listening");
-  const { port } = socket.address();
-  socket.close();
+  const port = await freeUdpPort();
   return `quorate://${randomBytes(32).toString("hex")}@127.0.0.1:${port}/game`;
 }
 
 /** Runs Node.js in a new folder that has `files`. */
-function run(words, files, more = {}) {
+async function run(words, files, more = {}) {
   const cwd = place();
   for (const [name, text] of Object.entries(files)) writeFileSync(`${cwd}/${name}`, text);
-  const env = { ...process.env, ...NO_TEST, QUORATE_RENDEZVOUS: `${cwd}/meeting`, ...more };
-  return new Promise((resolve) => {
-    const done = (error, stdout, stderr) => resolve({ code: error?.code ?? 0, stdout, stderr, cwd });
-    execFile(process.execPath, words, { cwd, env, timeout: 90_000, killSignal: "SIGINT" }, done);
-  });
+  const env = { ...NO_TEST, QUORATE_RENDEZVOUS: `${cwd}/meeting`, ...more };
+  const { code, stdout, stderr } = await runToEnd([process.execPath, ...words], { cwd, env, limitMs: 90_000 });
+  return { code, stdout, stderr, cwd };
 }
 
 const script = (text, env) => run(["main.mjs"], { "main.mjs": text }, env);

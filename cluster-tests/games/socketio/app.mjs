@@ -16,7 +16,10 @@ io.on("connection", (socket) => {
 });
 
 await roomSize(io).catch(() => {});
-http.listen(Number(process.env.PORT), "127.0.0.1", () => process.send("ready"));
+http.listen(Number(process.env.PORT), "127.0.0.1", () => {
+  console.log("listens");
+  process.send?.("ready");
+});
 process.on("SIGINT", () => {
   io.close(() => process.exit());
   // A balancer keeps its connections open.

@@ -2,24 +2,30 @@
 // `node balancers.mjs [CLIENTS OF EACH KIND] [haproxy|pm2]`. Half of them only poll, and one of the others is Chromium.
 // Invariant: it fails by a packet that is missing or comes twice, or by a client that is not recovered, and never by a time.
 import assert from "node:assert/strict";
-import { execFile, fork, spawn } from "node:child_process";
-import { once } from "node:events";
 import { writeFileSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { promisify } from "node:util";
 import { io } from "socket.io-client";
+import { Servers } from "../../../bindings/node/test/socket.io/servers.mjs";
 import { launch } from "../../rig/browser.mjs";
-import { until } from "../../../bindings/node/test/cluster.mjs";
-import { Servers, freePort, range } from "../../../bindings/node/test/socket.io/servers.mjs";
+import { range } from "../../rig/figures.mjs";
+import { freePort, Program, startServer } from "../../rig/launch.mjs";
+import { Pm2 } from "../../rig/pm2.mjs";
+import { expect } from "../../rig/steps.mjs";
 
 const CLIENTS = Number(process.argv[2] ?? 200);
 const PROCESSES = 4;
 const PATIENCE_MS = 120_000;
+const APP = join(import.meta.dirname, "app.mjs");
 
 function haproxy(port, folder, env) {
   const [ports, children] = [[], []];
-  const run = (at) => once((children[at] = fork(new URL("app.mjs", import.meta.url), { env: { ...env, PORT: ports[at] } })), "message");
+  const run = async (at) => {
+    children[at] = await startServer([process.execPath, APP], /listens/, {
+      env: { ...env, PORT: ports[at] },
+      showsErrors: true,
+    });
+  };
   return {
     async start() {
       for (const at of range(PROCESSES)) {
@@ -47,34 +53,28 @@ function haproxy(port, folder, env) {
         "",
       ];
       writeFileSync(join(folder, "haproxy.cfg"), lines.join("\n"));
-      children.push(spawn("haproxy", ["-q", "-db", "-f", join(folder, "haproxy.cfg")], { stdio: "inherit" }));
-      await once(children.at(-1), "spawn");
+      children.push(new Program(["haproxy", "-q", "-db", "-f", join(folder, "haproxy.cfg")], { showsErrors: true }));
     },
     async reload() {
       for (const at of range(PROCESSES)) {
-        await Promise.all([once(children[at], "exit"), children[at].kill("SIGINT")]);
+        await children[at].kill("SIGINT");
         await run(at);
       }
     },
-    stop: () => Promise.all(children.map((child) => child.kill("SIGKILL") && once(child, "exit"))),
+    stop: () => Promise.all(children.map((child) => child.kill())),
   };
 }
 
-function pm2(port, folder, env) {
-  const own = {
-    ...env,
-    PORT: port,
-    PM2_HOME: join(folder, "pm2"),
-    PM2_DISCRETE_MODE: "true",
-    PM2_DISABLE_VERSION_CHECK: "true",
+function pm2(port, _folder, env) {
+  const daemon = new Pm2({ ...env, PORT: port });
+  const app = {
+    script: APP,
+    exec_mode: "cluster",
+    instances: PROCESSES,
+    wait_ready: true,
+    listen_timeout: PATIENCE_MS,
   };
-  const run = (...words) =>
-    promisify(execFile)(process.execPath, [resolve("node_modules/pm2/bin/pm2"), ...words], { env: own });
-  return {
-    start: () => run("start", "app.mjs", "-i", PROCESSES, "--wait-ready", "--listen-timeout", PATIENCE_MS),
-    reload: () => run("reload", "app"),
-    stop: () => run("kill"),
-  };
+  return { start: () => daemon.start(app), reload: () => daemon.reload(), stop: () => daemon.stop() };
 }
 
 /** Notes what happens to a client. It also runs in the browser. */
@@ -88,7 +88,7 @@ function watch(socket) {
 }
 
 async function play(worker, balancer, url, sockets, page) {
-  await until(
+  await expect(
     "the balancer answers",
     () =>
       fetch(url).then(
@@ -106,12 +106,12 @@ async function play(worker, balancer, url, sockets, page) {
   );
   const looks = sockets.map(watch);
   const all = async () => [...looks.map((look) => look()), await page.evaluate("look()")];
-  const everyone = (what, holds) => until(what, async () => (await sleep(200, await all())).every(holds), PATIENCE_MS);
+  const everyone = (what, holds) => expect(what, async () => (await sleep(200, await all())).every(holds), PATIENCE_MS);
   let said = 0;
   /** Each client asks for its process, and one of each kind speaks to all. */
   const talk = async () => {
     const ask = (socket) =>
-      until(
+      expect(
         "an answer",
         () =>
           socket.connected &&
@@ -168,7 +168,6 @@ for (const make of [haproxy, pm2].filter(({ name }) => name === (process.argv[3]
   const { browser, page } = await launch();
   const [workers, port] = [await Servers.start(1), await freePort()];
   const balancer = make(port, workers.folder, {
-    ...process.env,
     QUORATE_RENDEZVOUS: join(workers.folder, "meeting"),
     QUORATE_LOG: "off",
   });

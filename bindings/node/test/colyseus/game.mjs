@@ -1,6 +1,7 @@
 // One Colyseus server of a test, with the packages of the example. It runs the functions that its parent sends.
 // Invariant: it ends when its parent does.
 import { createRequire } from "node:module";
+import { answer, readSettings } from "../../../../cluster-tests/rig/answer.mjs";
 
 const require = createRequire(new URL("../../examples/colyseus/package.json", import.meta.url));
 const { Room, defineRoom, matchMaker } = require("@colyseus/core");
@@ -57,7 +58,7 @@ const server = defineServer({
     plainNumbered: defineRoom(Numbered, { pin: 7 }),
   },
   express: (app) => void app.get("/own", (_, response) => response.send("own")),
-  ...JSON.parse(process.argv[2]),
+  ...readSettings(),
 });
 const { presence } = server.options;
 /** The first argument of a test's functions. `seen` is theirs to fill. */
@@ -78,13 +79,6 @@ const calls = {
     return { port: server.transport.server.address().port, address: (await context.node.status()).node.address };
   },
 };
-process.on("message", async ({ call, name, args }) => {
-  try {
-    process.send({ call, value: await calls[name](...args) });
-  } catch (error) {
-    process.send({ call, error: { message: error.message, code: error.code } });
-  }
-});
 // In a test fleet, no parent asks for that.
-if (!process.send) await server.listen(Number(process.env.PORT), "127.0.0.1");
-process.on("disconnect", () => process.exit(0));
+if (process.send) answer(calls);
+else await server.listen(Number(process.env.PORT), "127.0.0.1");

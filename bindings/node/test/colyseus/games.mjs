@@ -19,7 +19,6 @@ export async function startGame(t, options, env = {}, more = {}) {
   const own = { NODE_OPTIONS: "--preserve-symlinks", QUORATE_LOG: "off", TMPDIR: place() };
   const game = new Member(options, { ...own, ...env }, { program: GAME, ...more });
   t.after(() => game.kill());
-  game.run = (act, ...args) => game.call("run", String(act), ...args);
   Object.assign(game, await game.call("listen"));
   game.url = `http://127.0.0.1:${game.port}`;
   await until("the server is ready", async () => (await fetch(`${game.url}/__ready`)).ok, 30_000);

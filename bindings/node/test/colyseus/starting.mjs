@@ -5,6 +5,7 @@
 import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
 import { runInThisContext } from "node:vm";
+import { answer, readSettings } from "../../../../cluster-tests/rig/answer.mjs";
 
 const require = createRequire(new URL("../../examples/colyseus/package.json", import.meta.url));
 const { KIND = "defineServer" } = process.env;
@@ -40,7 +41,7 @@ class Zone extends Room {
   }
 }
 
-const options = JSON.parse(process.argv[2]);
+const options = readSettings();
 const presence = new ClusterPresence(options);
 const given = { greet: false, presence, driver: new ClusterDriver(presence), transport: new WebSocketTransport() };
 if (KIND === "bootless") {
@@ -72,5 +73,4 @@ const calls = {
     return { port: server.transport.server.address().port, parsed: counts.parsed };
   },
 };
-process.on("message", async ({ call, name, args }) => process.send({ call, value: await calls[name](...args) }));
-process.on("disconnect", () => process.env.STAYS || process.exit(0));
+answer(calls, {}, () => process.env.STAYS || process.exit(0));

@@ -1,5 +1,6 @@
 // A Colyseus server for `durable.test.mjs`. It keeps an amount of gold in a room, a claim or a key, as its parent asks.
 import { createRequire } from "node:module";
+import { answer } from "../../../../cluster-tests/rig/answer.mjs";
 
 const require = createRequire(new URL("../../examples/colyseus/package.json", import.meta.url));
 const { Room, defineRoom, matchMaker } = require("@colyseus/core");
@@ -41,12 +42,5 @@ const calls = {
 };
 
 process.on("warning", ({ code }) => warnings.push(code));
-process.on("message", async ({ call, name, args }) => {
-  try {
-    await listening;
-    process.send({ call, value: await calls[name](...args) });
-  } catch ({ message, code }) {
-    process.send({ call, error: { message, code } });
-  }
-});
-process.on("disconnect", () => process.exit(0));
+await listening;
+answer(calls);

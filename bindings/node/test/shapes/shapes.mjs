@@ -668,7 +668,9 @@ await play(
     );
     // `testMove` would fail because the code differs.
     const [{ Departure }, { matches }] = await Promise.all(
-      ["move/departure", "room/movable-class"].map((name) => import(pathToFileURL(`node_modules/quorate/lib/colyseus/${name}.cjs`))),
+      ["move/departure", "room/movable-class"].map(
+        (name) => import(pathToFileURL(`node_modules/quorate/lib/colyseus/${name}.cjs`)),
+      ),
     );
     const { room } = await new Departure(matches.get(game.room)).inPlace();
     room.limit.resume();

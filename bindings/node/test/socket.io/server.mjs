@@ -1,12 +1,13 @@
-// One Socket.IO server of a test, with quorate's adapter or one of Redis. It runs the functions that its parent sends.
+// One Socket.IO server of a test, with quorate's adapter or that of Redis. It runs the functions that its parent sends.
 // Invariant: it ends when its parent does.
 import fs from "node:fs";
 import { createServer } from "node:http";
 import { ClusterPresence, Node } from "quorate";
 import { allRooms, attach, createAdapter, roomMembers, roomSize } from "quorate/socket.io";
 import { Server } from "socket.io";
+import { answer, readSettings } from "../../../../cluster-tests/rig/answer.mjs";
 
-const { adapter, redis, node: options, settings, server, isAttached, passSockets } = JSON.parse(process.argv[2]);
+const { adapter, redis, node: options, settings, server, isAttached, passSockets } = readSettings();
 const http = createServer();
 const io = new Server(http, server);
 const node = adapter === "quorate" && options ? new Node(options) : undefined;
@@ -39,7 +40,7 @@ if (adapter === "quorate") {
   const clients = await Promise.all(
     [0, 1].map(() => createClient({ socket: { host: "127.0.0.1", port: redis } }).connect()),
   );
-  io.adapter(adapter === "sharded" ? adapters.createShardedAdapter(...clients) : adapters.createAdapter(...clients));
+  io.adapter(adapters.createAdapter(...clients));
 }
 io.of("/").adapter.on("error", (error) => context.errors.push(`${error.code} ${error.message}`));
 
@@ -60,11 +61,4 @@ const calls = {
     return { port: http.address().port, address: (await node?.status())?.node.address };
   },
 };
-process.on("message", async ({ call, name, args }) => {
-  try {
-    process.send({ call, value: await calls[name](...args) });
-  } catch (error) {
-    process.send({ call, error: { message: error.message, code: error.code } });
-  }
-});
-process.on("disconnect", () => context.isClosing || process.exit(0));
+answer(calls, {}, () => context.isClosing || process.exit(0));

@@ -1,29 +1,20 @@
 // Socket.IO servers in processes of their own, and stock clients for them.
 // Invariant: `stop` ends all of them.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
 import { Agent } from "node:http";
-import { connect, createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { connect } from "node:net";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { io } from "socket.io-client";
-import { IS_LIGHT, Member, haveThreeVoters, startReplica, until } from "../cluster.mjs";
+import { startRedis } from "../../../../cluster-tests/rig/launch.mjs";
+import { IS_LIGHT, Member, haveThreeVoters, place, startReplica, until } from "../cluster.mjs";
 
-const SERVER = fileURLToPath(new URL("server.mjs", import.meta.url));
+export { range } from "../../../../cluster-tests/rig/figures.mjs";
+export { freePort } from "../../../../cluster-tests/rig/launch.mjs";
+
+const SERVER = new URL("server.mjs", import.meta.url);
 
 export const RECOVERY = { connectionStateRecovery: {} };
-
-export async function freePort() {
-  const probe = createServer().listen(0, "127.0.0.1");
-  await once(probe, "listening");
-  const { port } = probe.address();
-  await new Promise((resolve) => probe.close(resolve));
-  return port;
-}
 
 /** Returns an HTTP agent that sends its first request to `owner`, and the later ones to `others` in turn. */
 export function through(owner, others) {
@@ -33,30 +24,20 @@ export function through(owner, others) {
   return Object.assign(new Agent(), { createConnection });
 }
 
-export async function startRedis(folder) {
-  const port = await freePort();
-  const words = ["--port", String(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder];
-  const child = spawn("redis-server", words, { stdio: ["ignore", "pipe", "inherit"] });
-  let said = "";
-  child.stdout.on("data", (text) => (said += text));
-  await until("redis-server is ready", () => said.includes("Ready to accept"));
-  return { child, port };
-}
-
 export class Servers extends Array {
   static [Symbol.species] = Array;
   clients = [];
-  folder = mkdtempSync(join(tmpdir(), "quorate-socket-io-"));
+  folder = place();
   secret = randomBytes(32).toString("hex");
 
   /**
-   * `adapter` is quorate, redis or sharded. `server` has the options of Socket.IO, and `settings` those of the adapter. The nodes find
+   * `adapter` is quorate or redis. `server` has the options of Socket.IO, and `settings` those of the adapter. The nodes find
    * each other by themselves, as on one machine; with `node` (more options) or `isApart` they have seeds, and the latter gives each a host.
    */
   static async start(count, options = {}) {
     const servers = Object.assign(new Servers(), { options: { adapter: "quorate", ...options } });
     try {
-      if (servers.options.adapter !== "quorate") servers.redis = await startRedis(servers.folder);
+      if (servers.options.adapter !== "quorate") servers.redis = await startRedis();
       else if (IS_LIGHT) servers.replica = await startReplica({ config: options.node?.config, secret: servers.secret });
       await servers.add();
       await Promise.all(Array.from({ length: count - 1 }, () => servers.add()));
@@ -84,7 +65,6 @@ export class Servers extends Array {
       };
     const env = { QUORATE_RENDEZVOUS: join(this.folder, "meeting"), QUORATE_LOG: "off" };
     const server = new Member(options, env, { program: SERVER });
-    server.run = (act, ...args) => server.call("run", String(act), ...args);
     this.push(server);
     Object.assign(server, await server.call("listen"));
     if (this.replica) assert.equal(await server.run(({ node }) => node.hasCopy), false);
@@ -92,7 +72,7 @@ export class Servers extends Array {
   }
 
   living() {
-    return this.filter(({ child }) => child.exitCode === null && child.signalCode === null && child.connected);
+    return this.filter(({ isRunning, child }) => isRunning && child.connected);
   }
 
   /** Waits until each of these servers counts so many. */
@@ -128,10 +108,7 @@ export class Servers extends Array {
 
   async stop() {
     this.disconnect();
-    await Promise.all(this.map((server) => server.kill()));
-    this.replica?.kill();
-    if (this.redis) await Promise.all([once(this.redis.child, "exit"), this.redis.child.kill("SIGKILL")]);
-    rmSync(this.folder, { recursive: true, force: true });
+    await Promise.all([...this, this.replica, this.redis].map((program) => program?.kill()));
   }
 }
 
@@ -177,5 +154,3 @@ export async function drain(server, clients) {
   await server.run(({ io }, names, mark) => names.forEach((name) => io.of(name).emit("mark", mark)), names, mark);
   await until("the clients have the mark", () => clients.every((client) => client.got("mark").includes(mark)));
 }
-
-export const range = (count, from = 0) => Array.from({ length: count }, (_, at) => from + at);

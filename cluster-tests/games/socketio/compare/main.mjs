@@ -9,8 +9,8 @@ import { parseArgs } from "node:util";
 import { Redis } from "ioredis";
 import { Node } from "quorate";
 import { createAdapter } from "quorate/socket.io";
-import { haveThreeVoters, place } from "../../../../bindings/node/test/cluster.mjs";
-import { startRedis } from "../../../../bindings/node/test/socket.io/servers.mjs";
+import { haveThreeVoters } from "../../../../bindings/node/test/cluster.mjs";
+import { startRedis } from "../../../rig/launch.mjs";
 import { SERVERS_MAX, planOf } from "./plan.mjs";
 import { Play } from "./play.mjs";
 import { DIFFERENCES, Reference, differencesIn, forgetFirstId, reviveBuffer, uses, withBuffers } from "./reference.mjs";
@@ -142,8 +142,7 @@ async function job() {
 const totals = { steps: 0, failed: [], uncaught: 0 };
 const running = new Set();
 let nextSeed = first;
-const redis = await startRedis(place());
-process.once("exit", () => redis.child.kill("SIGKILL"));
+const redis = await startRedis();
 const nodes = await startNodes();
 const noteUncaught = (error) => {
   if (++totals.uncaught <= REPORTS_MAX) console.log(`FAILED  one of the seeds ${[...running].join(" ")} throws`, error);
