@@ -621,7 +621,9 @@ test("one warning names all variables of modules that a move would lose", async 
   await assert.rejects(deploy(source, ["wind"]), /name 'day', 'tide' in 'leaveOut'/);
 });
 
-test("a warning still names the variables that have their first value again", async () => {
+test("a warning still names the variables that have their first value again", async (t) => {
+  // After a comparison that seems slow, as on a busy machine, its refusal would stand for some seconds.
+  t.mock.method(performance, "now", () => 0);
   const names = ["day", "wind", "tide", "fog"];
   const source = game(
     `let ${names.map((name) => `${name} = 0`)}`,
