@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
+import { LONG } from "./cluster.mjs";
 import { create, crossCheck, move, save } from "./graph-sides.mjs";
 
 /** These open something, or keep the process alive. */
@@ -136,7 +137,7 @@ function gameWith(Own) {
   return games.get(Own);
 }
 
-test("each built-in value moves exactly or is refused", () => {
+test("each built-in value moves exactly or is refused", LONG, () => {
   process.on("unhandledRejection", () => {});
   const moved = new Set();
   const wrong = new Map();

@@ -29,7 +29,7 @@ const CYCLES = [
   "subscription",
 ];
 
-for (const cycle of QUICK_TESTS ? ["local", "subscription"] : CYCLES) {
+for (const cycle of QUICK_TESTS ? ["subscription"] : CYCLES) {
   test(`the resources stay level over many cycles of the kind '${cycle}'`, OPTIONS, async (t) => {
     const folder = place();
     const env = { ...process.env, ...NO_TEST, QUORATE_RENDEZVOUS: folder, TMPDIR: folder, QUORATE_LOG: "error" };

@@ -1,12 +1,11 @@
 // Saves with odd or large data, on a few seeds. `.ci/long odd-saves` plays 300 on each version of Colyseus.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { deserialize, serialize } from "node:v8";
 import { ClusterPresence } from "../index.cjs";
+import { run } from "../../../cluster-tests/rig/launch.mjs";
 import { ClusterLimits } from "../lib/colyseus/save/cluster-limits.cjs";
 import { SizeGuard } from "../lib/colyseus/save/size-guard.cjs";
 import { ClonedData } from "../lib/graph/serialize/cloned-data.cjs";
@@ -22,11 +21,7 @@ const MIB = 2 ** 20;
 for (const line of process.env.QUICK_TESTS ? ["0.18"] : ["0.17", "0.18"]) {
   const skip = !existsSync(pathOf(`colyseus/${line}/node_modules`)) && `needs \`npm install\` in test/colyseus/${line}`;
   test(`no player spoils a save on Colyseus ${line}`, { skip }, () =>
-    promisify(execFile)(process.execPath, [pathOf("saves/run.cjs"), line, "1..3"], { timeout: 600_000 }).catch(
-      (error) => {
-        throw new Error(`${error.message}\n${error.stdout}`);
-      },
-    ),
+    run([process.execPath, pathOf("saves/run.cjs"), line, process.env.QUICK_TESTS ? "1..1" : "1..3"]),
   );
 }
 
