@@ -3,6 +3,8 @@
 // Invariant: a program that hangs ends with exit code 1 and says at which step.
 import assert from "node:assert/strict";
 
+export { until } from "../../rig/steps.mjs";
+
 const addresses = (process.env.QUORATE_TEST_RESP ?? "127.0.0.1:6379").split(",");
 
 /** The host and port of the node for the n-th client: clients are spread over all nodes. */
@@ -21,11 +23,6 @@ export function trying(what) {
 /** Fails unless `actual` deeply equals `expected`. */
 export function same(actual, expected) {
   assert.deepStrictEqual(actual, expected, undefined);
-}
-
-/** Waits until `check` returns true; there is a deadline for the whole program. */
-export async function until(check) {
-  while (!(await check())) await new Promise((resolve) => setTimeout(resolve, 10));
 }
 
 /** Runs `main` and ends the process with 0 or, after a message or too many seconds, 1. */

@@ -1,46 +1,31 @@
 // Two processes of `server.mjs` and no other server. One is killed: jobs go on, the rate limit holds, and sessions expire on time.
 // Invariant: no check depends on the speed of the machine. An expiry is judged by when a request was sent and when it was answered.
 import assert from "node:assert/strict";
-import { fork } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import { killAll, newFolder, Script } from "../../rig/launch.mjs";
+import { until } from "../../rig/steps.mjs";
 
 /** How long the short session lasts. */
 const SESSION_MS = 5000;
 /** How far the cluster's clock may be from that of this process. */
 const CLOCK_MS = 50;
 
-async function start(name, folder, children) {
-  const child = fork(new URL("server.mjs", import.meta.url), [name], {
-    execArgv: [],
-    env: { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" },
-  });
-  const ended = once(child, "exit");
-  const kill = () => (child.kill("SIGKILL"), ended);
-  children.push(kill);
-  const [port] = await Promise.race([
-    once(child, "message"),
-    ended.then(([code]) => assert.fail(`${name} ended with ${code}`)),
-  ]);
+async function start(name, folder) {
+  const env = { QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
+  const server = new Script(new URL("server.mjs", import.meta.url), { name }, { env, showsErrors: true });
+  const { port } = await server.ready;
   const request = (path, { cookie = "", body } = {}) =>
     fetch(`http://127.0.0.1:${port}${path}`, {
       method: body ? "POST" : "GET",
       headers: { cookie, "content-type": "application/json" },
       body: JSON.stringify(body),
     });
-  return { name, kill, request, ask: async (path, options) => (await request(path, options)).json() };
-}
-
-async function until(signal, holds) {
-  for (;;) {
-    const value = await holds();
-    if (value) return value;
-    await sleep(50, undefined, { signal });
-  }
+  return {
+    name,
+    kill: () => server.kill(),
+    request,
+    ask: async (path, options) => (await request(path, options)).json(),
+  };
 }
 
 /** Returns the cookie of a new session, and the times between which it expires. */
@@ -56,8 +41,8 @@ async function login(server, player, maxAge) {
 }
 
 /** Asks until the session is gone, and gives how long after its earliest expiry that was seen. */
-async function expiry(signal, server, { cookie, earliest, latest }) {
-  await until(signal, async () => {
+async function expiry(server, { cookie, earliest, latest }) {
+  await until(async () => {
     const sent = Date.now();
     if ((await server.ask("/player", { cookie })) !== null)
       return assert.ok(sent <= latest + CLOCK_MS, `a session lived ${sent - latest} ms too long`);
@@ -71,9 +56,9 @@ const jobs = (count, opts) => Array.from({ length: count }, () => ({ name: "job"
 
 for (const role of ["leader", "other process"]) {
   test(`jobs, limits and sessions outlive a kill of the ${role}`, { timeout: 120_000 }, async (t) => {
-    const [folder, children] = [mkdtempSync(join(tmpdir(), "quorate-embedded-")), []];
-    t.after(() => Promise.all(children.map((kill) => kill())).then(() => rmSync(folder, { recursive: true })));
-    const both = await Promise.all(["a", "b"].map((name) => start(name, folder, children)));
+    const folder = newFolder();
+    t.after(killAll);
+    const both = await Promise.all(["a", "b"].map((name) => start(name, folder)));
     const isFirstLeader = (await both[0].ask("/status")).raft.role === "leader";
     const [victim, survivor] = isFirstLeader === (role === "leader") ? both : both.reverse();
 
@@ -83,7 +68,7 @@ for (const role of ["leader", "other process"]) {
     assert.deepEqual([await shoot(victim), await shoot(survivor), await shoot(victim)], [4, 3, 2]);
     // Either worker may take such a job, so they are added until the victim has one.
     const hanging = [];
-    await until(t.signal, async () => {
+    await until(async () => {
       hanging.push(...(await survivor.ask("/jobs", { body: [{ name: "job", data: { hangsIn: victim.name } }] })));
       return (await survivor.ask("/jobs")).hanging;
     });
@@ -95,10 +80,10 @@ for (const role of ["leader", "other process"]) {
     const after = await survivor.ask("/jobs", { body: jobs(20) });
     const resumed = Date.now() - killed;
     assert.deepEqual([await shoot(survivor), await shoot(survivor), await shoot(survivor)], [1, 0, "refused"]);
-    const late = await expiry(t.signal, survivor, short);
+    const late = await expiry(survivor, short);
     assert.equal(await survivor.ask("/player", lasting), "ann");
     const all = [...hanging, ...before, ...after];
-    const { done } = await until(t.signal, async () => {
+    const { done } = await until(async () => {
       const state = await survivor.ask("/jobs");
       assert.equal(state.failed, 0);
       return all.every((id) => id in state.done) && state;

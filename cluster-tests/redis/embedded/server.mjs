@@ -10,9 +10,9 @@ import { Redis } from "ioredis";
 import { Node } from "quorate";
 import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import { createClient } from "redis";
+import { answer, readSettings } from "../../rig/answer.mjs";
 
-process.on("disconnect", () => process.exit(0));
-const name = process.argv[2];
+const { name } = readSettings();
 const node = await Node.start({ cluster: "embedded", name, keepStateMs: 0 });
 
 const connection = node.ports.ioredis();
@@ -66,4 +66,4 @@ app.get("/status", async (_request, response) => response.json(await node.status
 const loggedIn = (request, response, next) => (request.session.player ? next() : response.sendStatus(401));
 app.use("/admin/cluster", loggedIn, node.ports.handler());
 
-const server = app.listen(0, "127.0.0.1", () => process.send(server.address().port));
+const server = app.listen(0, "127.0.0.1", () => answer({}, { port: server.address().port }));

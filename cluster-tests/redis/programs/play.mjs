@@ -1,10 +1,11 @@
 // One program on one kind of server: `node play.mjs <server> <program> <needed commands> <command...>`, under `cluster-tests with`.
 // Owns: the tap, the death of the leader when the program asks for it, the deadline, and the file that tells of the run.
 // Does not own: what the program checks. Invariant: whatever the program has started ends with it.
-import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import net from "node:net";
+import { createInterface } from "node:readline";
+import { Program } from "../../rig/launch.mjs";
 import { frames } from "./resp.mjs";
 import { Notes, tap } from "./tap.mjs";
 
@@ -52,39 +53,19 @@ if (taps.length > 1) {
 }
 
 const begin = performance.now();
-const child = spawn(command, words, { env: environment, stdio: ["pipe", "pipe", "pipe"], detached: true });
-let output = "";
-let asked = "";
-child.stdin.on("error", () => {});
-child.stderr.on("data", (bytes) => (output += bytes));
-child.stdout.on("data", async (bytes) => {
-  output += bytes;
-  asked += bytes;
-  while (asked.includes("\n")) {
-    const line = asked.slice(0, asked.indexOf("\n"));
-    asked = asked.slice(line.length + 1);
-    if (line === "kill the leader") child.stdin.write(`${await killLeader()}\n`);
-  }
-});
+const child = new Program([command, ...words], { env: environment, hasInput: true, isGroup: true });
+const { stdin, stdout } = child.child;
+stdin.on("error", () => {});
+createInterface(stdout).on("line", async (line) => line === "kill the leader" && stdin.write(`${await killLeader()}\n`));
 /** Ends the program and what it has started; SIGTERM leaves it the time to end processes of other groups. */
-const end = (signal) => {
-  try {
-    process.kill(-child.pid, signal);
-  } catch {
-    // All have ended.
-  }
-};
-const stop = () => (end("SIGTERM"), setTimeout(end, 3_000, "SIGKILL"));
+const stop = () => child.terminate(3_000);
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, stop);
-const deadline = setTimeout(() => ((output += `\nno end within ${SECONDS} s\n`), stop()), SECONDS * 1000);
-const code = await new Promise((resolve) => {
-  child.on("error", (error) => ((output += error), resolve(127)));
-  child.on("exit", (code, signal) => resolve(code ?? signal));
-});
+const deadline = setTimeout(() => ((child.output += `\nno end within ${SECONDS} s\n`), stop()), SECONDS * 1000);
+const code = await child.ended;
 clearTimeout(deadline);
-end("SIGKILL");
+child.kill();
 const time = Math.round((performance.now() - begin) / 100) / 10;
-const lines = output.split("\n").filter((line) => line && line !== "kill the leader");
+const lines = child.output.split("\n").filter((line) => line && line !== "kill the leader");
 const figures = lines.filter((line) => line.startsWith("figure ")).map((line) => line.slice(7));
 tell({ code, time, figures, lines: lines.slice(-60), notes });
 process.exit(code === 0 ? 0 : 1);

@@ -1,9 +1,10 @@
 // All programs on all kinds of servers, some at a time, and the table: `node run.mjs [--on redis|one|three]... [word...]`.
 // Owns: the list of programs, and what counts as passed. Does not own: a single run (play.mjs), the judgement of replies (wrong.mjs).
 // Invariant: a run that told nothing has failed; what a missing type of data keeps from running is named as left out.
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";
 import { wrong } from "./wrong.mjs";
+import { runToEnd } from "../../rig/launch.mjs";
 
 /** How many programs run at a time, beside those that wait. */
 const JOBS = 4;
@@ -53,14 +54,11 @@ const file = (name, server) => `runs/${name}.${server}.json`;
 async function play({ name, line, needs = [] }, server) {
   rmSync(file(name, server), { force: true });
   const play = ["play.mjs", server, name, ["EVAL", ...needs].join(), ...line];
-  const child = spawn(process.env.QUORATE_TEST_WITH, ["with", ...servers[server].with, "--", "node", ...play], { stdio: ["ignore", "pipe", "pipe"] });
-  let said = "";
-  for (const output of [child.stdout, child.stderr]) output.on("data", (bytes) => (said = (said + bytes).slice(-4000)));
-  await new Promise((resolve) => child.on("close", resolve));
+  const child = await runToEnd([process.env.QUORATE_TEST_WITH, "with", ...servers[server].with, "--", "node", ...play]);
   try {
     return JSON.parse(readFileSync(file(name, server)));
   } catch {
-    return { code: "no result", time: 0, figures: [], lines: said.split("\n"), notes: {} };
+    return { code: "no result", time: 0, figures: [], lines: child.output.slice(-4000).split("\n"), notes: {} };
   }
 }
 

@@ -95,7 +95,7 @@ try {
 } finally {
   await visit.close();
 }
-assert.deepEqual(await visit.ended, [0, null]);
+assert.equal(await visit.ended, 0);
 for (const [, pid] of visit.output.matchAll(/pid (\d+)/g))
   assert.throws(() => process.kill(Number(pid), 0), { code: "ESRCH" });
 console.log("ok    the demo ends with all its processes");

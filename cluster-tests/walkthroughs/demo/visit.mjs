@@ -1,26 +1,21 @@
 // Starts the demo and opens it in Chromium, for its test and its recording.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
-import { setTimeout as pause } from "node:timers/promises";
 import { launch, says } from "../../rig/browser.mjs";
+import { Program } from "../../rig/launch.mjs";
+import { poll } from "../../rig/steps.mjs";
 
 const PATIENCE_MS = 120_000;
 
-export class Visit {
-  /** What the demo has printed. */
-  output = "";
+export class Visit extends Program {
   /** The latest `View` of demo.mjs. */
   view;
 
   /** @param {string} script the path of demo.mjs */
   constructor(script) {
-    this.demo = spawn(process.execPath, [script, "0"], { stdio: ["ignore", "pipe", "inherit"] });
-    this.ended = once(this.demo, "exit");
-    this.demo.stdout.on("data", (text) => (this.output += text));
-    process.on("exit", () => this.demo.kill());
+    // The demo's own processes are in its group.
+    super([process.execPath, script, "0"], { showsErrors: true, isGroup: true });
   }
 
   /** @param {{ width: number, height: number }} viewport */
@@ -53,12 +48,8 @@ export class Visit {
 
   /** Waits until `check` gives a truthy value, and returns it. @param {string} what @param {() => any} check */
   async until(what, check) {
-    for (const deadline = performance.now() + PATIENCE_MS; ; await pause(100)) {
-      const found = await check();
-      if (found) return found;
-      assert.equal(this.demo.exitCode ?? this.demo.signalCode, null, this.output);
-      assert.ok(performance.now() < deadline, `waited in vain for ${what}:\n${this.output}`);
-    }
+    const look = () => (assert.ok(this.isRunning, this.output), check());
+    return (await poll(PATIENCE_MS, look, 100)) ?? assert.fail(`waited in vain for ${what}:\n${this.output}`);
   }
 
   /** Clicks on the coin that is nearest to the player. */
@@ -76,10 +67,10 @@ export class Visit {
     await this.until(`the ${action}`, () => this.view.action === action);
   }
 
-  /** Ends the browser and the demo, and returns the demo's exit code and signal. */
+  /** Ends the browser and the demo, and returns how the demo has ended. */
   async close() {
     await this.browser?.close();
-    this.demo.kill();
+    this.child.kill();
     return this.ended;
   }
 }

@@ -1,46 +1,21 @@
 // Plays examples/four-in-a-row in Chromium over two processes, through a SIGTERM and a kill: node play.mjs PROGRAM [FOLDER FOR PICTURES]
 // Invariant: it plays by clicks, and judges by what the pages show.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { connect, createServer } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
-import { pipeline } from "node:stream";
+import { Balancer } from "../../rig/balancer.mjs";
 import { launch, PHONE, says } from "../../rig/browser.mjs";
+import { folder, freePort, Program } from "../../rig/launch.mjs";
 
 const [program, pictures] = process.argv.slice(2);
-const folder = mkdtempSync(join(tmpdir(), "quorate-game-"));
-const children = [];
 const browsers = [];
-process.on("exit", () => {
-  for (const child of children) child.kill("SIGKILL");
-  rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
-});
-
-const probe = createServer();
-await once(probe.listen(0, "127.0.0.1"), "listening");
-const clusterPage = `127.0.0.1:${probe.address().port}`;
-await once(probe.close(), "close");
+const clusterPage = `127.0.0.1:${await freePort()}`;
 
 async function start() {
-  const env = { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
-  const child = spawn(program, ["127.0.0.1:0", clusterPage], { env, stdio: ["ignore", "pipe", "pipe"] });
-  children.push(child);
-  const ended = once(child, "exit");
-  const log = createInterface(child.stderr).on("line", (line) => console.error(line));
-  const find = (lines, pattern) =>
-    new Promise((resolve, reject) => {
-      lines.on("line", (line) => pattern.test(line) && resolve(line.match(pattern)[1]));
-      lines.on("close", () => reject(new Error("the game ended before it was ready")));
-    });
-  const [id, port] = await Promise.all([
-    find(createInterface(child.stdout), /^this is node (\w+)$/),
-    find(log, /the game listens on http:.*:(\d+)$/),
-  ]);
-  return { child, ended, id, port: Number(port) };
+  const env = { QUORATE_RENDEZVOUS: folder(), QUORATE_URL: "" };
+  const game = new Program([program, "127.0.0.1:0", clusterPage], { env, showsErrors: true });
+  const [, id] = await game.says(/^this is node (\w+)\n/m);
+  const [, port] = await game.says(/the game listens on http:.*:(\d+)\n/);
+  return Object.assign(game, { id, port: Number(port) });
 }
 
 /** Opens the game through a port that leads to `player.server`, as a load balancer's would. */
@@ -48,13 +23,12 @@ async function enter(name, server) {
   const { browser, page, errors } = await launch();
   browsers.push(browser);
   const player = { name, server, page, errors, sockets: 0 };
-  const balancer = createServer((client) => {
-    client.once("data", (request) => (player.sockets += Number(request.includes("GET /play"))));
-    pipeline(client, connect(player.server.port, "127.0.0.1"), client, () => client.destroy());
-  });
-  await once(balancer.listen(0, "127.0.0.1"), "listening");
+  const route = (path) => {
+    if (path.startsWith("/play")) player.sockets++;
+    return [{ port: player.server.port }, path];
+  };
   await page.setViewport(PHONE);
-  await page.goto(`http://127.0.0.1:${balancer.address().port}`);
+  await page.goto(await new Balancer(() => [], { isHttp: true, route }).listen());
   await page.type("#name", name);
   await page.click("#join button");
   return player;
@@ -86,12 +60,12 @@ async function endOwner(players, signal) {
   const moved = players.find((player) => where.includes(player.server.id));
   const stays = players.find((player) => player !== moved);
   const [owner, before, sockets, begin] = [moved.server, await board(moved), stays.sockets, performance.now()];
-  owner.child.kill(signal);
+  owner.kill(signal);
   await says(stays.page, "#where", stays.server.id);
   console.log(
     `after ${signal}, the room was seen on the other process within ${Math.round(performance.now() - begin)} ms`,
   );
-  assert.deepEqual(await owner.ended, signal === "SIGTERM" ? [0, null] : [null, signal]);
+  assert.equal(await owner.ended, signal === "SIGTERM" ? 0 : signal);
   moved.server = await start();
   await says(moved.page, "#where", stays.server.id);
   assert.deepEqual([await board(moved), await board(stays), stays.sockets], [before, before, sockets]);
@@ -106,10 +80,10 @@ async function moveIntoTheVoid(red, yellow) {
     const old = player.server;
     await says(player.page, "#status", "Your turn");
     player.server = await start();
-    old.child.kill("SIGSTOP");
+    old.kill("SIGSTOP");
     await drop(player, column);
-    old.child.kill(signal);
-    old.child.kill("SIGCONT");
+    old.kill(signal);
+    old.kill("SIGCONT");
     await old.ended;
     await says(player.page, "#status", "is thinking");
   }
@@ -153,7 +127,7 @@ try {
 
   // The finished room moves too. Its win still counts once, and players are still paired.
   for (const player of players) {
-    player.server.child.kill("SIGTERM");
+    player.server.kill("SIGTERM");
     await player.server.ended;
     player.server = await start();
   }

@@ -8,8 +8,8 @@ import { createRequire } from "node:module";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { expect } from "../../rig/steps.mjs";
 
 const [program, wineNode] = process.argv.slice(2).map((path) => resolve(path));
 const game = fileURLToPath(new URL("../../../bindings/node/examples/colyseus/coins.mjs", import.meta.url));
@@ -29,15 +29,7 @@ function start(...words) {
   return started.at(-1);
 }
 
-async function until(what, check) {
-  const deadline = Date.now() + 120_000;
-  for (;;) {
-    const found = await check();
-    if (found) return found;
-    assert.ok(Date.now() < deadline, `waited in vain for ${what}`);
-    await pause(100);
-  }
-}
+const until = (what, check) => expect(what, check, 120_000);
 
 async function serve(...flags) {
   const node = start(program, "serve", "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0", ...flags);

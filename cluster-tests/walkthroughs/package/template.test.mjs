@@ -2,13 +2,12 @@
 // It covers a developer's first day: two terminals, tests, a hang, a second game.
 // Invariant: `src/app.config.ts` is that page's block, unchanged.
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import { within } from "../../rig/steps.mjs";
+import { freePort } from "../../rig/launch.mjs";
 import { until } from "../../../bindings/node/test/cluster.mjs";
 import { terminals } from "./terminal.mjs";
 
@@ -22,14 +21,9 @@ const CONFIG = /```ts\n(\/\/ src\/app\.config\.ts\n[^]*?)```/.exec(
 
 /** Runs a server on a free port; returns its terminal and a client. */
 async function serve(start, command) {
-  const probe = createServer().listen(0, "127.0.0.1");
-  await once(probe, "listening");
-  const { port } = probe.address();
-  await once(probe.close(), "close");
+  const port = await freePort();
   const terminal = start(`PORT=${port} ${command}`);
-  for (const deadline = Date.now() + 120_000; !terminal.output.includes("Listening on"); await sleep(100)) {
-    assert.ok(Date.now() < deadline, terminal.output);
-  }
+  await within(120_000, terminal.says(/Listening on/));
   return { terminal, port, client: new Client(`ws://localhost:${port}`) };
 }
 
