@@ -7,6 +7,10 @@ import signal
 import sys
 import time
 import traceback
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parents[1] / "cluster-tests/rig"))
 
 NAMES = [
     "throughput",

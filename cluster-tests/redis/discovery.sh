@@ -24,7 +24,7 @@ kill_under() { # kill_under <server> <mode> <name> <command...>: one fresh set o
   case $server-$mode in
     quorate-sentinel) with=("$tools" with --) ;;
     quorate-cluster) with=("$tools" with --config "$here/redis/clients/cluster.toml" --) ;;
-    redis-*) with=(env PYTHONPATH="$root/benches/compare" python3 -B "$here/redis/clients/redis-ha.py" "$mode") ;;
+    redis-*) with=(env PYTHONPATH="$here/rig" python3 -B "$here/redis/clients/redis-ha.py" "$mode") ;;
   esac
   if output=$(timeout 100 "${with[@]}" "$@" 2>&1); then
     passed=$((passed + 1))
