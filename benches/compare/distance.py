@@ -47,7 +47,8 @@ class Distant(Fleet):
         super().__init__([self.relay.public[port] for port in self.ports], 3)
 
     def at(self, index):
-        return self.machine(self.ports[index], "--advertise", f"127.0.0.1:{self.relay.public[self.ports[index]]}")
+        port = self.ports[index]
+        return self.ready(self.launch(port, "--advertise", f"127.0.0.1:{self.relay.public[port]}"))
 
     def round_trip(self):
         """Seconds that a packet really takes through the relay and back."""
@@ -60,8 +61,7 @@ class Distant(Fleet):
 
     def reign(self):
         """The formation and the highest term."""
-        states = [http(f"{one.url}/status") for one in self]
-        return {state["cluster"]["formation"] for state in states}, max(state["raft"]["term"] for state in states)
+        return {http(f"{one.url}/status")["cluster"]["formation"] for one in self}, self.term()
 
     def fail_over(self):
         """Seconds from the kill of the leader until a survivor acknowledges a write. A new machine then takes its place."""
@@ -119,15 +119,12 @@ def run(size, options):
             index, measured = nodes.index(nodes.leader()), median_ms([nodes.round_trip() for _ in range(WRITES)])
             writes = [median_ms(delays(Client(nodes[at].port), WRITES)) for at in (index, index - 1)]
             failovers = [nodes.fail_over() for _ in range(options.rounds)]
-            rows = [
-                "round trip as measured, ms",
-                f"elections in {size} idle s",
-                "write at the leader, ms",
-                "write at a follower, ms",
-                "failover, ms",
-                "longest failover, ms",
-            ]
-            sides[f"{ms} ms"] = dict(
-                zip(rows, [measured, last - first, *writes, median_ms(failovers), max(failovers) * 1000])
-            )
+            sides[f"{ms} ms"] = {
+                "round trip as measured, ms": measured,
+                f"elections in {size} idle s": last - first,
+                "write at the leader, ms": writes[0],
+                "write at a follower, ms": writes[1],
+                "failover, ms": median_ms(failovers),
+                "longest failover, ms": max(failovers) * 1000,
+            }
         table(sides)

@@ -1,4 +1,4 @@
-"""A cache under `allkeys-lru` whose keys are three times its limit: the hit rate beside Redis, and the memory over time.
+"""A cache under `allkeys-lru` whose keys are three times its limit: the hit rate beside Redis. Its memory must stay level.
 
 Both sides get the same requests at the same time: a read of a key drawn by Zipf's law, and a write after a miss. The size is in seconds.
 """
@@ -73,10 +73,6 @@ def run(size, _options):
         ours, theirs = [Client(node.port) for node in nodes], Client(reference[0].port)
         until("a limit", lambda: info(ours[0], "maxmemory"))
         fill(ours[0], theirs, draw)
-        print(
-            "| second | state, MiB | largest node, MiB | keys | hits, % | Redis, MiB | its keys | its hits, % |\n|"
-            + "--:|" * 8
-        )
         turn, start, samples = 0, time.monotonic(), []
         for part in range(SAMPLES):
             hits, turns = [0, 0], 0
@@ -86,29 +82,17 @@ def run(size, _options):
                 time.sleep(max(0, start + turn * TOGETHER / RATE - time.monotonic()))
                 keys = draw.choices(names, cum_weights=weights, k=TOGETHER)
                 hits = [hits[0] + serve(ours[turn % 3], keys), hits[1] + serve(theirs, keys)]
-            one = {
-                "second": time.monotonic() - start,
-                "state": max(info(client, "used_memory") for client in ours),
-                "resident": nodes.memory(),
-                "hits": [100 * count / turns / TOGETHER for count in hits],
-                "keys": [ours[0]("DBSIZE"), theirs("DBSIZE")],
-            }
-            samples.append(one)
-            print(
-                f"| {one['second']:.0f} | {one['state'] / 2**20:.2f} | {one['resident']:.0f} | {one['keys'][0]} | {one['hits'][0]:.1f} "
-                f"| {reference.memory():.0f} | {one['keys'][1]} | {one['hits'][1]:.1f} |",
-                flush=True,
+            samples.append(
+                {
+                    "second": time.monotonic() - start,
+                    "state": max(info(client, "used_memory") for client in ours),
+                    "resident": nodes.memory(),
+                    "hits": [100 * count / turns / TOGETHER for count in hits],
+                }
             )
         late = samples[SAMPLES // 2 :]
-        print(f"\n{turn * TOGETHER / samples[-1]['second']:.0f} reads a second; in the second half:")
-        table(
-            {
-                name: {
-                    "hits, %": sum(one["hits"][side] for one in late) / len(late),
-                    "keys": sum(one["keys"][side] for one in late) / len(late),
-                    "evicted keys since the start": info(client, "evicted_keys"),
-                }
-                for name, side, client in [("redis-server", 1, theirs), ("three nodes", 0, ours[0])]
-            }
-        )
+        print(f"{turn * TOGETHER / samples[-1]['second']:.0f} reads a second; in the second half:")
+        hits = [sum(one["hits"][side] for one in late) / len(late) for side in (0, 1)]
+        sides = {"redis-server": (hits[1], theirs), "three nodes": (hits[0], ours[0])}
+        table({name: {"hits, %": share, "keys": client("DBSIZE")} for name, (share, client) in sides.items()})
         check_level(samples)

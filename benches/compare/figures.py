@@ -1,6 +1,10 @@
 """Checks, turns and tables. A table shows the median of the rounds and judges no figure."""
 
 import statistics
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+
+from clients import Client
 
 
 def same(what, found, wanted):
@@ -17,6 +21,28 @@ def compare(sides, rounds, measure):
                 results[name].append(measure(servers))
     table(found := medians(results))
     return found
+
+
+def slowest(servers, commands, act):
+    """Repeats each command on the key `other` at each server during `act`.
+
+    Returns the result of `act`, and the longest wait for each command in ms.
+    """
+
+    def repeat(client, command):
+        longest = 0
+        while True:
+            start = time.monotonic()
+            client(command, "other")
+            longest = max(longest, time.monotonic() - start)
+            if wait([work], 0.001).done:
+                return longest * 1000
+
+    clients = [(Client(server.port), command) for server in servers for command in commands]
+    with ThreadPoolExecutor(len(clients) + 1) as pool:
+        work = pool.submit(act)
+        waits = [(command, pool.submit(repeat, client, command)) for client, command in clients]
+    return work.result(), {word: max(one.result() for its, one in waits if its == word) for word in commands}
 
 
 def medians(results):

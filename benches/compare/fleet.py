@@ -1,4 +1,4 @@
-"""What a fleet costs at each size: its start, idle nodes, single requests and a death. Then idle traffic after replacements.
+"""What a fleet with a copy on each node costs at each size: its start, idle nodes, and a lone write.
 
 Every node counts as a machine of its own. The first three are the seeds. Reported times and rates are by the nodes' clocks.
 """
@@ -6,12 +6,11 @@ Every node counts as a machine of its own. The first three are the seeds. Report
 import socket
 import time
 from argparse import Namespace
-from collections.abc import Callable
 from functools import partial
 from subprocess import Popen
 
 from clients import Client
-from counters import Usage, at_rest, for_each, own_network
+from counters import Usage, at_rest, for_each
 from figures import medians, same, table
 from servers import Fleet, free_ports, http, until
 
@@ -20,7 +19,6 @@ SIZES = [3, 10, 30, 60]
 # The most packets that an idle node may send in a second, at any size.
 IDLE_PACKETS_MAX = 90
 IDLE_PACKETS = "idle node: packets/s"
-REPLACEMENTS = 69
 # Seconds between two requests, so that they share no packet.
 PAUSE = 0.02
 # Seconds after which a fleet that has not formed fails the run.
@@ -74,46 +72,10 @@ def settled(nodes: Fleet, window: float) -> Usage:
     return at_rest(nodes, 2 * window * nodes.slow)
 
 
-def requests(nodes: Fleet, asked: Popen, other: Popen, idle: Usage, count: int) -> dict[str, float]:
-    client, listener, figures = Client(asked.port), Client(other.port), {}
-
-    def send(words: Callable[[int], tuple], reply: object, times: int = count) -> None:
-        for number in range(times):
-            same(f"the reply to {words(number)[:2]}", client(*words(number)), reply)
-            time.sleep(PAUSE * nodes.slow)
-
-    def measure(name: str, words: Callable[[int], tuple], reply: object) -> None:
-        used = for_each(nodes, idle, count, partial(send, words, reply))
-        figures.update({f"{name}: packets": used.packets, f"{name}: processor µs": used.micros})
-
-    measure("SET", lambda number: ("SET", f"key:{number}", VALUE), b"OK")
-    same("keys at another node", listener("DBSIZE"), count)
-    measure("PUBLISH, new channel", lambda number: ("PUBLISH", f"new:{number}", VALUE), 0)
-    listener("SUBSCRIBE", "news")
-    # Nodes without a listener tell the sender to stop after eight messages.
-    send(lambda _: ("PUBLISH", "news", VALUE), 1, warmup := 24)
-    time.sleep(0.5 * nodes.slow)
-    measure("PUBLISH, used channel with one listener", lambda _: ("PUBLISH", "news", VALUE), 1)
-    for _ in range(warmup + count):
-        same("a message", listener.read(), [b"message", b"news", VALUE])
-    client.close()
-    listener.close()
-    return figures
-
-
-def death(nodes: Fleet, victim: Popen) -> float:
-    """Kills a node. Returns the seconds until up to five survivors have noticed it."""
-
-    def sees(node: Popen) -> bool:
-        return any(member["id"] == victim.id and member["alive"] for member in status(node)["members"])
-
-    nodes.remove(victim)
-    sample = nodes[:: -(-len(nodes) // 5)]
-    until("a live node to be seen as alive", lambda: all(map(sees, sample)), pause=0.5)
-    start = time.monotonic()
-    victim.kill()
-    until("a killed node to be seen as dead", lambda: not any(map(sees, sample)), pause=0.05 * nodes.slow)
-    return (time.monotonic() - start) / nodes.slow
+def write(nodes: Fleet, client: Client, count: int) -> None:
+    for number in range(count):
+        same("the reply", client("SET", f"key:{number}", VALUE), b"OK")
+        time.sleep(PAUSE * nodes.slow)
 
 
 def one_size(count: int, slow: int, window: float, repeats: int) -> dict[str, float]:
@@ -125,7 +87,6 @@ def one_size(count: int, slow: int, window: float, repeats: int) -> dict[str, fl
         figures |= {
             "idle node: % of a core": idle.micros * slow / 1e4 / count,
             IDLE_PACKETS: idle.packets * slow / count,
-            "idle node: kB/s": idle.bytes * slow / 1000 / count,
             "largest node: resident MiB": nodes.memory(),
         }
         # Observers come last, and followers before them.
@@ -133,50 +94,23 @@ def one_size(count: int, slow: int, window: float, repeats: int) -> dict[str, fl
         *_, other, asked = sorted(
             nodes, key=lambda node: (node.id != state["raft"]["leader"], node.id not in state["voters"])
         )
-        figures |= requests(nodes, asked, other, idle, repeats)
-        figures["seconds to notice a killed node"] = death(nodes, asked)
-        return figures
-
-
-def replacements(count: int, window: float, wait: float) -> dict[str, dict[str, float]]:
-    """The seeds start first, so they vote. The three observers are replaced in turn."""
-    ports = free_ports(6 + count, socket.SOCK_DGRAM)
-    with Fleet(ports[:3], 3) as nodes:
-        form(nodes, ports[:3])
-        form(nodes, ports[3:6])
-        before = settled(nodes, window)
-        for port in ports[6:]:
-            old = nodes.pop(3)
-            old.kill()
-            old.wait()
-            form(nodes, [port])
-        time.sleep(wait)
-        rates = {"six nodes": before, f"{wait:.0f} s after {count} replacements": at_rest(nodes, 2 * window)}
-        alive = {member["id"] for member in status(nodes[0])["members"] if member["alive"]}
-        same("live nodes that a seed does not see", {node.id for node in nodes} - alive, set())
-    return {
-        name: {IDLE_PACKETS: rate.packets / 6, "idle node: kB/s": rate.bytes / 6000} for name, rate in rates.items()
-    }
+        used = for_each(nodes, idle, repeats, partial(write, nodes, Client(asked.port), repeats))
+        same("keys at another node", Client(other.port)("DBSIZE"), repeats)
+        return figures | {"SET: packets": used.packets, "SET: processor µs": used.micros}
 
 
 def run(size: int, options: Namespace) -> None:
     counts = options.nodes or [count for count in SIZES if count < size] + [max(size, 3)]
     share = min(options.scale, 1)
     window, repeats = max(1, 5 * share), max(30, round(200 * share))
-    with own_network():
-        results: dict[str, list[dict[str, float]]] = {}
-        try:
-            for _ in range(options.rounds):
-                for count in counts:
-                    figures = one_size(count, options.slow, window, repeats)
-                    results.setdefault(f"{count} nodes", []).append(figures)
-        finally:
-            # A size that the machine cannot hold leaves the figures of the others.
-            if found := medians(results):
-                table(found)
-        if options.slow == 1:
-            print()
-            table(replacements(max(1, round(REPLACEMENTS * share)), window, max(3, 60 * share)))
+    results: dict[str, list[dict[str, float]]] = {}
+    try:
+        for count in counts * options.rounds:
+            results.setdefault(f"{count} nodes", []).append(one_size(count, options.slow, window, repeats))
+    finally:
+        # A size that the machine cannot hold leaves the figures of the others.
+        if found := medians({name: rounds for name, rounds in results.items() if rounds}):
+            table(found)
     too_many = {
         name: round(figures[IDLE_PACKETS])
         for name, figures in found.items()

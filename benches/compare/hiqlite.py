@@ -8,7 +8,7 @@ times its callers, divided by its calls. Processor time is that of all three pro
 - Writes: on both sides a write returns when a majority has it in memory.
 - Reads: hiqlite's cache reads the copy of its own node, which may be behind. So do quorate's local reads beside them.
   That cache has no linearizable read, so quorate's linearizable reads have a table of their own.
-- Encryption: quorate always encrypts its traffic. hiqlite does not by default, so it runs both with TLS and without.
+- Encryption: quorate always encrypts its traffic, so hiqlite runs with TLS.
 - Runtime: tokio's multi-threaded one with one worker, or TOKIO_WORKER_THREADS if it is set. The callers are tasks on it.
 - Allocator: the system's on both sides. Each project has a feature for jemalloc, and hiqlite's own figures use it.
 - Optimisation: level 2 for both libraries, and 3 for tokio, bytes and ring, without LTO. The other crates of a call have level 2
@@ -30,7 +30,7 @@ from functools import partial
 from pathlib import Path
 
 from figures import compare, same
-from servers import QUORATE, Cluster, free_ports, until
+from servers import QUORATE, Cluster, free_ports, quorate, until
 
 SIZE = 10_000
 KEYS = 10_000
@@ -43,16 +43,11 @@ REMOTE, LOCAL = {1: 1, 64: 5}, {1: 50, 64: 50}
 class Embedded(Cluster):
     """Processes that answer each line of their standard input with a line of JSON."""
 
-    def start(self, *words: object, **variables: str) -> subprocess.Popen:
-        log = self.folder / f"{len(self.started)}.log"
-        with log.open("w") as output:
-            streams = {"stdin": subprocess.PIPE, "stdout": output, "stderr": output, "bufsize": 0}
-            process = subprocess.Popen(
-                [str(word) for word in words], cwd=self.folder, env=ENVIRONMENT | variables, **streams
-            )
-        self.started.append(process)
-        process.log = log
-        return process
+    def start(self, *words: object) -> subprocess.Popen:
+        return super().start(*words, cwd=self.folder, env=ENVIRONMENT, stdin=subprocess.PIPE, bufsize=0)
+
+    def node(self, *flags: object) -> subprocess.Popen:
+        return super().node("--name", f"node-{len(self)}", *flags)
 
 
 class Hiqlite(Embedded):
@@ -91,37 +86,18 @@ def built() -> Path:
 
 
 @contextmanager
-def hiqlite(program: Path, traffic: str) -> Iterator[Embedded]:
-    ports, secret = free_ports(6), secrets.token_hex(32)
+def hiqlite(program: Path) -> Iterator[Embedded]:
+    ports, secret = free_ports(6), f"SECRET={secrets.token_hex(32)}"
     with Hiqlite() as nodes:
-        nodes.extend(nodes.start(program, number, traffic, *ports, SECRET=secret) for number in (1, 2, 3))
+        nodes.extend(nodes.start("env", secret, program, number, *ports) for number in (1, 2, 3))
         until("all nodes to vote", nodes.is_whole)
         yield nodes
         same("hiqlite's files", [path.name for path in nodes.folder.iterdir() if path.suffix != ".log"], [])
 
 
-@contextmanager
-def quorate() -> Iterator[Embedded]:
+def embedding(nodes: Embedded) -> list[object]:
     program = Path(os.environ.get("QUORATE_TEST_WITH", Path(QUORATE).with_name("cluster-tests"))).resolve()
-    with Embedded() as nodes:
-        secret = nodes.folder / "secret"
-        secret.touch(0o600)
-        secret.write_bytes(subprocess.check_output([QUORATE, "keygen"]))
-        for number in range(3):
-            flags = [
-                "--name",
-                f"node-{number}",
-                "--listen",
-                "127.0.0.1:0",
-                "--bootstrap-expect",
-                3,
-                "--secret-file",
-                secret,
-            ]
-            seeds = [word for one in nodes for word in ("--seed", one.address)]
-            nodes.append(nodes.serve(program, "embedded", "--load", *flags, *seeds))
-        until("all nodes to vote", nodes.is_whole)
-        yield nodes
+    return [program, "embedded", "--load", "--listen", "127.0.0.1:0"]
 
 
 def replicated(nodes: Embedded, calls: int, version: int) -> None:
@@ -156,16 +132,8 @@ def measure(size: int, loads: list[tuple[str, str, dict[int, int]]], nodes: Embe
 
 
 def run(size: int, options: Namespace) -> None:
-    program = built()
-    sides = {
-        "hiqlite with TLS": partial(hiqlite, program, "tls"),
-        "hiqlite without TLS": partial(hiqlite, program, "plain"),
-        "quorate": quorate,
-    }
-    compare(sides, options.rounds, partial(measure, size, [("local read", "read", LOCAL), ("write", "write", REMOTE)]))
+    ours = {"quorate": partial(quorate, 3, command=embedding, kind=Embedded)}
+    both = {"hiqlite": partial(hiqlite, built())} | ours
+    compare(both, options.rounds, partial(measure, size, [("local read", "read", LOCAL), ("write", "write", REMOTE)]))
     print()
-    compare(
-        {"quorate": quorate},
-        options.rounds,
-        partial(measure, size, [("linearizable read", "linearizable read", REMOTE)]),
-    )
+    compare(ours, options.rounds, partial(measure, size, [("linearizable read", "linearizable read", REMOTE)]))

@@ -68,7 +68,8 @@ def send(client: Client, listeners: list[Client], request: tuple, depth: int, ba
 
 def measure(program: str, node_count: int, size: int) -> dict[str, float]:
     def counted(nodes: Cluster) -> list[str]:
-        return ["valgrind", "--tool=callgrind", f"--callgrind-out-file={nodes.folder}/callgrind.out.%p", program]
+        counts = f"--callgrind-out-file={nodes.folder}/callgrind.out.%p"
+        return ["valgrind", "--tool=callgrind", counts, program, "serve"]
 
     with quorate(node_count, config=CONFIG + (NO_LEASE if node_count > 1 else ""), command=counted) as nodes:
         leader = nodes.leader()

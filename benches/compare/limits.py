@@ -1,10 +1,9 @@
 """Scripts that exceed a limit, and how long other clients wait. Redis has no such limits, so it is no side."""
 import hashlib
-import time
-from concurrent.futures import ThreadPoolExecutor, wait
+from functools import partial
 
 from clients import Client, Refused
-from figures import compare, same
+from figures import compare, same, slowest
 from servers import quorate
 
 SIZE = 100_000
@@ -35,26 +34,13 @@ def flood(client, size):
     same("scripts that are kept", known.count([1]), min(size, 10_000))
 
 
-def slowest(port, command, work):
-    client, longest = Client(port), 0
-    while True:
-        start = time.monotonic()
-        client(command, "other")
-        longest = max(longest, time.monotonic() - start)
-        if wait([work], 0.002).done:
-            return longest * 1000
-
-
 def run(size, options):
     def measure(nodes):
         figures = {}
         cases = {name: (exceed, *case) for name, case in SCRIPTS.items()} | {"different scripts": (flood, size)}
         for name, (act, *arguments) in cases.items():
-            with ThreadPoolExecutor(7) as pool:
-                work = pool.submit(act, Client(nodes.leader().port), *arguments)
-                others = {word: [pool.submit(slowest, node.port, word, work) for node in nodes] for word in ("GET", "INCR")}
-            work.result()
-            figures |= {f"{name}: slowest {word}, ms": max(one.result() for one in waits) for word, waits in others.items()}
+            _, waits = slowest(nodes, ["GET", "INCR"], partial(act, Client(nodes.leader().port), *arguments))
+            figures |= {f"{name}: slowest {word}, ms": wait for word, wait in waits.items()}
         return figures | {"MiB at most": nodes.memory("VmHWM")}
 
     compare({"three nodes": lambda: quorate(3, config=CONFIG)}, 1, measure)

@@ -3,28 +3,25 @@
 It must then serve at every node, with all its sessions.
 """
 
-import shutil
 import signal
 import socket
 import subprocess
 import time
 from argparse import Namespace
 
-from counters import at_rest, own_network
+from counters import at_rest
 from figures import same, table
 from fleet import form, status
-from servers import Fleet, free_ports, until
+from servers import Fleet, cut, free_ports, network, until
 
 SIZE = 100
 # Seconds after which a fleet that has not recovered fails the run.
 DEADLINE = 120
 
 
-def cut(_nodes: Fleet) -> None:
-    rules = "table ip cut { chain inbound { type filter hook input priority 0; ip protocol udp drop; }; }"
-    subprocess.run(["nft", rules], check=True)
-    time.sleep(3)
-    subprocess.run(["nft", "delete table ip cut"], check=True)
+def silence(_nodes: Fleet) -> None:
+    with cut("127.0.0.1:127.0.0.1"):
+        time.sleep(3)
 
 
 def stall(nodes: Fleet) -> None:
@@ -71,8 +68,7 @@ def one_size(count: int) -> dict[str, float]:
         figures = {"seconds to form": form(nodes, ports)}
         await_mesh(nodes)
         figures["seconds until all are linked"] = time.monotonic() - start
-        for outage in (cut, stall):
-            name = outage.__name__
+        for name, outage in [("cut", silence), ("stall", stall)]:
             figures[f"before the {name}: cores in use"] = at_rest(nodes, 10).micros / 1e6
             before = sessions(nodes)
             outage(nodes)
@@ -88,8 +84,8 @@ def one_size(count: int) -> dict[str, float]:
 
 
 def run(size: int, options: Namespace) -> None:
-    with own_network() as is_private:
-        if is_private and shutil.which("nft"):
-            table({f"{count} nodes": one_size(count) for count in options.nodes or [max(size, 3)]})
-        else:
-            print("left out: outages, because a cut needs a network namespace and nft")
+    if not options.inside:
+        print("left out: outages, because a cut needs a private network")
+        return
+    network("bridge")
+    table({f"{count} nodes": one_size(count) for count in options.nodes or [max(size, 3)]})

@@ -1,11 +1,9 @@
 """Packets between three nodes for each request. Each wakes a process up, which is most of what a request costs.
 
-The kernel counts the UDP sends of the whole machine, so no other cluster may run. Of several attempts the best counts.
+Without a private network, the kernel counts the UDP sends of the whole machine. Of several attempts the best counts.
 """
-import time
-
 from clients import Client, encode
-from counters import sent
+from counters import at_rest, sent
 from figures import same, table
 from servers import quorate
 
@@ -27,12 +25,6 @@ CASES = [
 ]
 
 
-def idle(nodes):
-    start, before = time.monotonic(), nodes.wakeups()
-    time.sleep(1)
-    return (nodes.wakeups() - before) / len(nodes) / (time.monotonic() - start)
-
-
 def measure(client, words, depth, size):
     before, turns = sent(), max(size // depth, 1)
     for _ in range(turns):
@@ -47,7 +39,7 @@ def run(size, _options):
         clients = {"leader": Client(leader.port), "follower": Client(follower.port)}
         for listener in listeners:
             listener("SUBSCRIBE", "news")
-        rows = {"wake-ups a second of an idle node": (WAKEUPS_MAX, min(idle(nodes) for _ in range(ATTEMPTS)))}
+        rows = {"wake-ups a second of an idle node": (WAKEUPS_MAX, min(at_rest(nodes, 1).wakeups / len(nodes) for _ in range(ATTEMPTS)))}
         for role, words, depth, limit in CASES:
             found = min(measure(clients[role], words, depth, size) for _ in range(ATTEMPTS))
             rows[f"packets for each {words[0]} at the {role}, {depth} at once"] = limit, found

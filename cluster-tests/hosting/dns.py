@@ -60,12 +60,11 @@ def check(servers, name, words, recovers):
     print(f"ok {name}, DNS {'returns' if recovers else 'stays silent'}: exit after {time.monotonic() - started:.2f} s")
 
 
-assert [name for _, name in socket.if_nameindex() if name.startswith(("en", "eth", "wl"))] == [], "run dns.sh"
+assert "QUORATE_TEST_NETWORK" in os.environ, "this needs a private network: use compat dns"
 with Servers() as servers, socket.socket(type=socket.SOCK_DGRAM) as resolver:
     # A lookup takes 150 s, which is longer than any wait above.
     (settings := servers.folder / "resolv.conf").write_text("nameserver 127.0.0.1\noptions timeout:30 attempts:5\n")
     subprocess.check_call(["mount", "--bind", settings, "/etc/resolv.conf"])
-    subprocess.check_call(["ip", "link", "set", "lo", "up"])
     resolver.bind(("127.0.0.1", 53))
     threading.Thread(target=resolve, args=[resolver], daemon=True).start()
     (secret := servers.folder / "secret").write_text(SECRET)

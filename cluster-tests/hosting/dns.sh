@@ -1,4 +1,4 @@
 # Checks health and exits while DNS is silent. The resolver is the suite's own, in a namespace with only a loopback device.
-unshare -rnm true || { echo "left out: dns, because it needs namespaces"; exit; }
+reason=$("$here/rig/network" check) || { echo "left out: dns, because $reason"; exit 0; }
 use_addon
-PYTHONPATH=$here/rig exec unshare -rnm python3 -Bu "$here/hosting/dns.py"
+PYTHONPATH=$here/rig exec "$here/rig/network" enter python3 -Bu "$here/hosting/dns.py"

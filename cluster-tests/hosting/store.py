@@ -6,37 +6,33 @@ the folder, or a TCP proxy before the S3 server. store.sh provides the private n
 
 import contextlib
 import datetime
-import json
 import os
 import re
 import secrets
-import shutil
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 import traceback
-import urllib.request
-from pathlib import Path
+from functools import partial
 
-from store_servers import KEY, SECRET, SERVERS, Proxy, background, s3, serve, until
+import servers
+from servers import QUORATE, Servers, cut, http, network, request
+from store_servers import KEY, SECRET, SERVERS, Proxy, background, s3, serve
 
-QUORATE = os.environ["QUORATE_BIN"]
 RELEASED = os.environ.get("QUORATE_RELEASED_BIN")
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+# The traceback shows the condition.
+until = partial(servers.until, "a condition", seconds=60, pause=0.1)
 
 
 class Pod:
     def __init__(self, fleet, machine, slot=0):
         self.machine, self.ip, self.slot = machine, f"127.0.1.{machine}", slot
-        self.log = fleet.folder / f"pod-{len(fleet.pods)}-on-{machine}.log"
         flags = [
             f"--{name}={self.ip}:{port + slot}" for name, port in [("listen", 7370), ("resp", 6379), ("http", 7380)]
         ]
-        with self.log.open("w") as log:
-            self.process = fleet.spawn(machine, ["serve", *flags], log)
+        self.url, self.process = f"http://{self.ip}:{7380 + slot}", fleet.spawn(machine, "serve", *flags)
         fleet.pods.append(self)
 
     def call(self, line, timeout=5):
@@ -50,25 +46,26 @@ class Pod:
             return reply[1:]
 
     def get(self, path):
-        return HTTP.open(f"http://{self.ip}:{7380 + self.slot}{path}", timeout=5).read().decode()
+        return request(self.url + path, seconds=5)
 
     def status(self):
-        return json.loads(self.get("/status"))
+        return http(f"{self.url}/status", seconds=5)
 
     def metric(self, name):
         return float(re.search(rf"^{name} (.*)", self.get("/metrics"), re.MULTILINE)[1])
 
 
 class Fleet:
-    def __init__(self, folder, is_s3):
+    def __init__(self, processes, is_s3):
+        self.processes, folder = processes, processes.folder
         self.folder, self.is_s3, self.options, self.fault = folder, is_s3, "", None
         self.secret, self.pods, self.proxies, self.seeds = secrets.token_hex(32), [], {}, []
         self.store = f"s3://quorate/{folder.name}" if is_s3 else f"file://{folder}/mount/store"
         self.program, self.variables = QUORATE, {}
-        (folder / "objects").mkdir(parents=True)
+        (folder / "objects").mkdir()
         (folder / "mount").mkdir()
 
-    def spawn(self, machine, words, output):
+    def spawn(self, machine, *words):
         if machine not in self.proxies:
             self.proxies[machine] = Proxy()
             (self.folder / f"mount-{machine}").mkdir()
@@ -87,12 +84,12 @@ class Fleet:
         }
         enter = f'hostname machine-{machine} && mount --bind mount-{machine} mount && exec "$@"'
         words = ["unshare", "--uts", "--mount", "sh", "-c", enter, "sh", self.program, *words]
-        return subprocess.Popen(
-            words, cwd=self.folder, env=variables, stdout=output, stderr=subprocess.STDOUT, text=True
-        )
+        return self.processes.start(*words, cwd=self.folder, env=variables)
 
     def command(self, *words):
-        return self.spawn(self.seeds[0], words, subprocess.PIPE).communicate(timeout=90)[0]
+        process = self.spawn(self.seeds[0], *words)
+        process.wait(90)
+        return process.log.read_text()
 
     def set_fault(self, machines, fault):
         for machine in machines:
@@ -184,19 +181,25 @@ def recreate(fleet, count):
     return f"{kept} of {last} writes kept; stop {stopped - start:.1f} s, start {time.time() - stopped:.1f} s"
 
 
-def kill_all(fleet, pods=None):
-    pods = pods or fleet.start(3)
+def kill_and_start(fleet, pods, writes):
+    """Returns the seconds until new pods serve, and how long before the kill the loss begins: truly, and by the report."""
     with clients(pods) as calls:
-        # The clients make at most 50 calls a second, so these outlast the 2 s that may be lost.
-        until(lambda: len(counts(calls)) >= 170)
+        until(lambda: len(counts(calls)) >= writes)
         killed = time.time()
         fleet.end(pods, False)
     pods = fleet.start(len(pods))
     pause, kept = time.time() - killed, int(pods[0].call("GET counter"))
     first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
     reported = reported_time(pods)
-    assert pause < 30 and killed - 2 <= reported <= first_lost, (pause, killed, reported, first_lost)
-    return f"serves after {pause:.1f} s; lost {killed - first_lost:.2f} s, reported {killed - reported:.2f} s"
+    assert reported <= first_lost, (reported, first_lost)
+    return pause, killed - first_lost, killed - reported
+
+
+def kill_all(fleet, pods=None):
+    # The clients make at most 50 calls a second, so these outlast the 2 s that may be lost.
+    pause, lost, reported = kill_and_start(fleet, pods or fleet.start(3), 170)
+    assert pause < 30 and reported <= 2, (pause, reported)
+    return f"serves after {pause:.1f} s; lost {lost:.2f} s, reported {reported:.2f} s"
 
 
 def kill_twelve(fleet):
@@ -227,20 +230,14 @@ def pair(fleet, role, fault):
     # All pods contend for a new lock ten times a second. No lock ends during the case.
     with clients(pods) as calls, clients(pods, "SET lock-{slice} 1 NX PX 600000") as grants:
         until(lambda: len(counts(calls)) >= 100)
-        if fault == "dies":
-            fleet.end(victims, False)
-        else:
-            rules = "".join(f"ip saddr 127.0.1.{a} ip daddr 127.0.1.{3 - a} meta l4proto udp drop; " for a in (1, 2))
-            subprocess.run(
-                ["nft", f"table ip cut {{ chain c {{ type filter hook input priority 0; {rules}}}; }}"], check=True
-            )
+        with contextlib.nullcontext() if fault == "dies" else cut("127.0.1.1:127.0.1.2", "127.0.1.2:127.0.1.1"):
+            fleet.end(victims if fault == "dies" else [], False)
             fleet.set_fault([victims[0].machine], "down" if fault == "isolated" else None)
-        start = time.time()
-        pause = min(until(lambda: [end for _, began, end, _ in counts(calls) if began > start])) - start
-        # The other side must not serve during this time.
-        time.sleep(3)
-        assert len({pod.machine for _, began, _, pod in counts(calls) if began > start}) == 1, "two sides serve"
-        subprocess.run(["nft", "flush ruleset"], check=True)
+            start = time.time()
+            pause = min(until(lambda: [end for _, began, end, _ in counts(calls) if began > start])) - start
+            # The other side must not serve during this time.
+            time.sleep(3)
+            assert len({pod.machine for _, began, _, pod in counts(calls) if began > start}) == 1, "two sides serve"
         living = [it for it in pods if it.process.poll() is None]
         until(lambda: all(it.call("INCR healed") for it in living))
     values = [it[0] for it in counts(calls)]
@@ -395,16 +392,8 @@ def flaky(fleet):
     """Replaces a fleet in order and then kills it, while a fifth of the requests go wrong."""
     fleet.fault = "flaky"
     text = recreate(fleet, 3)
-    pods = fleet.pods[-3:]
-    with clients(pods) as calls:
-        until(lambda: len(counts(calls)) >= 500)
-        killed = time.time()
-        fleet.end(pods, False)
-    pods = fleet.start(3)
-    pause, kept = time.time() - killed, int(pods[0].call("GET counter"))
-    first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
-    assert reported_time(pods) <= first_lost
-    return f"{text}; after a kill: serves after {pause:.1f} s, lost {killed - first_lost:.2f} s"
+    pause, lost, _ = kill_and_start(fleet, fleet.pods[-3:], 500)
+    return f"{text}; after a kill: serves after {pause:.1f} s, lost {lost:.2f} s"
 
 
 def upgrade(fleet, how):
@@ -471,26 +460,20 @@ def main(kind="folder", *chosen):
     cases = {"-".join(map(str, [case.__name__, *rest])): (case, rest) for case, *rest in cases}
     usage = f"usage: folder|{'|'.join(SERVERS)} [{'|'.join(cases)}]..."
     assert (is_s3 or kind == "folder") and set(chosen) <= set(cases), usage
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    root, failed = Path(tempfile.mkdtemp(prefix="quorate-store-")), 0
-    with serve(kind, root) if is_s3 else contextlib.nullcontext():
+    network("bridge")
+    failed = 0
+    with serve(kind) if is_s3 else contextlib.nullcontext():
         for name in chosen or cases:
             case, arguments = cases[name]
-            fleet = Fleet(root / name, is_s3)
             try:
-                print(f"ok    {name}: {case(fleet, *arguments)}", flush=True)
+                with Servers() as processes:
+                    print(f"ok    {name}: {case(Fleet(processes, is_s3), *arguments)}", flush=True)
             except (AssertionError, OSError, subprocess.SubprocessError):
                 failed += 1
-                print(f"FAIL  {name}: logs in {fleet.folder}\n{traceback.format_exc()}", flush=True)
-            finally:
-                fleet.end(fleet.pods, False)
-                subprocess.run(["nft", "flush ruleset"], check=True)
+                print(f"FAIL  {name}\n{traceback.format_exc()}", flush=True)
     print(f"{len(chosen or cases) - failed} passed, {failed} failed")
-    if not failed:
-        shutil.rmtree(root)
     return failed > 0
 
 
 if __name__ == "__main__":
-    assert [name for _, name in socket.if_nameindex()] == ["lo"], "this needs a private network: use compat store"
     sys.exit(main(*sys.argv[1:]))

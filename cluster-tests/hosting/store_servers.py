@@ -9,6 +9,9 @@ import subprocess
 import threading
 import time
 import uuid
+from functools import partial
+
+from servers import Servers, until
 
 PORT = 8333
 KEY, SECRET = "test", "test-secret"
@@ -42,16 +45,6 @@ def background(work, *arguments):
     thread = threading.Thread(target=work, args=arguments, daemon=True)
     thread.start()
     return thread
-
-
-def until(condition, seconds=60):
-    end = time.time() + seconds
-    while True:
-        with contextlib.suppress(OSError):
-            if result := condition():
-                return result
-        assert time.time() < end, f"not within {seconds} s"
-        time.sleep(0.1)
 
 
 def s3(method, path, body=None):
@@ -100,21 +93,12 @@ SERVERS = {"s3": seaweedfs, "minio": minio, "ceph": ceph}
 
 
 @contextlib.contextmanager
-def serve(kind, folder):
-    processes = []
-
-    def start(*words):
-        processes.append(subprocess.Popen(words, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
-
-    try:
-        SERVERS[kind](folder, start)
-        until(lambda: s3("PUT", "") is not None, 120)
-        until(lambda: s3("PUT", "/ready", b"1") is not None)
+def serve(kind):
+    with Servers() as servers:
+        SERVERS[kind](servers.folder, partial(servers.start, cwd=servers.folder))
+        until("the bucket", lambda: s3("PUT", "") is not None, 120, pause=0.1)
+        until("an object", lambda: s3("PUT", "/ready", b"1") is not None, pause=0.1)
         yield
-    finally:
-        for process in processes:
-            process.kill()
-            process.wait()
 
 
 class Proxy:

@@ -1,4 +1,8 @@
-"""Starts servers on the loopback address and tells what they cost. Their logs stay only after a failure."""
+"""Starts the processes of the Python suites and benchmarks, and tells what they cost.
+
+Whatever is started here ends with its `with` block. The logs stay only after a failure.
+"""
+
 import json
 import os
 import re
@@ -14,6 +18,7 @@ from pathlib import Path
 
 from clients import Refused
 
+RIG = Path(__file__).resolve().parent
 QUORATE = os.environ["QUORATE_BIN"]
 REDIS = os.environ.get("QUORATE_REDIS_SERVER", "redis-server")
 # A program that .ci/dist trains writes its counts only when it ends in order.
@@ -42,16 +47,42 @@ def free_ports(count, kind=socket.SOCK_STREAM):
     return [one.getsockname()[1] for one in [bound(kind) for _ in range(count)]]
 
 
+def request(url, body=None, seconds=10):
+    """Returns the text of a reply with a good status."""
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body, seconds) as reply:
+        return reply.read().decode()
+
+
 def http(url, body=None, seconds=10):
-    with urllib.request.urlopen(url, None if body is None else json.dumps(body).encode(), seconds) as reply:
-        return json.load(reply)
+    return json.loads(request(url, None if body is None else json.dumps(body).encode(), seconds))
+
+
+def network(*words):
+    """Calls the script that builds private networks, and returns what it prints."""
+    return subprocess.check_output([RIG / "network", *words], text=True)
+
+
+@contextmanager
+def cut(*pairs):
+    """Cuts pairs of the private network. Fails if that has dropped nothing."""
+    network("cut", *pairs)
+    try:
+        yield
+    finally:
+        dropped = int(network("heal"))
+    assert dropped > 0, "the cut has dropped no packet"
+
+
+def memory_of(process, field="VmRSS"):
+    """Returns MiB."""
+    return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]) / 1024
 
 
 class Servers(list):
     """The processes of one side."""
 
     def __enter__(self):
-        self.folder, self.started = Path(tempfile.mkdtemp(prefix="quorate-compare-")), []
+        self.folder, self.started = Path(tempfile.mkdtemp(prefix="quorate-test-")), []
         return self
 
     def __exit__(self, failure, *_):
@@ -67,17 +98,18 @@ class Servers(list):
         else:
             shutil.rmtree(self.folder)
 
-    def start(self, *words, port=None):
+    def start(self, *words, port=None, **options):
+        """Starts a process with a log. `options` are those of Popen."""
         log = self.folder / f"{len(self.started)}.log"
         with log.open("w") as output:
-            process = subprocess.Popen([str(word) for word in words], stdout=output, stderr=output)
+            process = subprocess.Popen([str(word) for word in words], **{"stdout": output, "stderr": output} | options)
         self.started.append(process)
         process.log, process.port = log, port
         return process
 
     def memory(self, field="VmRSS"):
         """MiB of the largest process."""
-        return max(int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{one.pid}/status").read_text())[1]) for one in self) / 1024
+        return max(memory_of(one, field) for one in self)
 
     def spent(self):
         """Microseconds of processor time, of all processes."""
@@ -101,14 +133,15 @@ def printed(process, pattern, seconds=90):
 
 
 class Cluster(Servers):
-    command = (QUORATE,)
+    """Nodes that share a secret, each with the others as its seeds."""
+
+    command = (QUORATE, "serve")
 
     def node(self, *flags):
         seeds = [word for one in self if one.poll() is None for word in ("--seed", one.address)]
-        return self.serve(*self.command, "serve", "--secret-file", self.folder / "secret", *seeds, *flags)
-
-    def serve(self, *words):
-        return self.ready(self.start(*words, *PORTS))
+        node = self.start(*self.command, "--secret-file", self.folder / "secret", *seeds, *flags, *PORTS)
+        node.flags = flags
+        return self.ready(node)
 
     def ready(self, node, seconds=90):
         """Waits until a node prints its addresses."""
@@ -118,10 +151,26 @@ class Cluster(Servers):
 
     def is_whole(self):
         states = (http(f"{one.url}/status") for one in self)
-        return all(state["node"]["state"] == "ready" and set(state["voters"]) == {one.id for one in self} for state in states)
+        return all(
+            state["node"]["state"] == "ready" and set(state["voters"]) == {one.id for one in self} for state in states
+        )
 
     def leader(self):
-        return until("a leader", lambda: [one for one in self if http(f"{one.url}/status")["raft"]["role"] == "leader"])[0]
+        return until(
+            "a leader", lambda: [one for one in self if http(f"{one.url}/status")["raft"]["role"] == "leader"]
+        )[0]
+
+    def term(self):
+        return max(http(f"{one.url}/status")["raft"]["term"] for one in self)
+
+    def restart(self):
+        """Kills all nodes, and starts them again at their addresses."""
+        for node in self:
+            node.kill()
+            node.wait()
+        for index, node in enumerate(self):
+            self[index] = self.node(*node.flags, "--listen", node.address)
+        until("all nodes to vote", self.is_whole)
 
     def replace(self, node):
         """Kills a node, and waits until a new one votes in its place."""
@@ -132,42 +181,42 @@ class Cluster(Servers):
 
 
 class Fleet(Cluster):
-    """A fleet of one QUORATE_URL, by default a full mesh. Each node counts as a machine of its own: it shares no host name and no lock folder."""
+    """A fleet of one QUORATE_URL, with a copy on each node. Each node counts as a machine of its own: it shares no host name and no lock folder."""
 
-    def __init__(self, seeds, voters, slow=1, copy="always"):
+    def __init__(self, seeds, voters, slow=1):
         """The clocks of the nodes run `slow` times slower, which gives them so many times the processor time in each of their seconds."""
         hosts = ",".join(f"127.0.0.1:{port}" for port in seeds)
         self.setting, self.voters = f"QUORATE_URL=quorate://{secrets.token_hex(32)}@{hosts}?voters={voters}", voters
-        self.seeds, self.slow, self.copy, self.clock = seeds, slow, copy, []
+        self.seeds, self.slow, self.clock = seeds, slow, []
         if slow != 1:
-            found = [*Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), *Path("/usr/lib").glob("faketime/libfaketimeMT.so.1")]
+            found = [
+                *Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"),
+                *Path("/usr/lib").glob("faketime/libfaketimeMT.so.1"),
+            ]
             if not found:
                 raise AssertionError("slow clocks need libfaketime")
             self.clock = [f"LD_PRELOAD={found[0]}", f"FAKETIME=+0 x{1 / slow}"]
 
-    def place(self):
-        """The host name of the next process, and the words before its program."""
-        folder = self.folder / f"machine-{len(self.started)}"
-        folder.mkdir()
-        return folder.name, ["env", self.setting, f"QUORATE_COPY={self.copy}", *self.clock, f"TMPDIR={folder}"]
-
     def launch(self, port, *flags):
         """Starts a node and does not wait for it."""
-        host, words = self.place()
-        return self.start(*words, QUORATE, "serve", "--host", host, "--listen", f"127.0.0.1:{port}", *flags, *PORTS)
-
-    def machine(self, port, *flags):
-        return self.ready(self.launch(port, *flags))
+        folder = self.folder / f"machine-{len(self.started)}"
+        folder.mkdir()
+        variables = [self.setting, "QUORATE_COPY=always", *self.clock, f"TMPDIR={folder}"]
+        place = ["--host", folder.name, "--listen", f"127.0.0.1:{port}"]
+        return self.start("env", *variables, *self.command, *place, *flags, *PORTS)
 
     def is_whole(self):
         states, ids = [http(f"{one.url}/status") for one in self], {one.id for one in self}
-        return all(state["node"]["state"] == "ready" and len(state["voters"]) == self.voters and ids >= set(state["voters"]) for state in states)
+        return all(
+            state["node"]["state"] == "ready" and len(state["voters"]) == self.voters and ids >= set(state["voters"])
+            for state in states
+        )
 
 
 @contextmanager
-def quorate(count=1, *flags, is_durable=False, config="", command=None):
-    """`command` takes the cluster, and returns the words to run in place of the program."""
-    with Cluster() as nodes:
+def quorate(count=1, *flags, is_durable=False, config="", command=None, kind=Cluster):
+    """`command` takes the cluster, and returns the words to run in place of `quorate serve`."""
+    with kind() as nodes:
         if command:
             nodes.command = command(nodes)
         (nodes.folder / "secret").touch(0o600)
@@ -188,7 +237,11 @@ def redis(program=REDIS, file=None):
         if file:
             shutil.copy(file, servers.folder / "dump.rdb")
         [port] = free_ports(1)
-        servers.append(servers.start(program, "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", servers.folder, port=port))
+        servers.append(
+            servers.start(
+                program, "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", servers.folder, port=port
+            )
+        )
         printed(servers[0], "Ready to accept")
         yield servers
 

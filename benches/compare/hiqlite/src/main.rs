@@ -12,7 +12,7 @@ use std::error::Error;
 use hiqlite::tls::ServerTlsConfig;
 use hiqlite::{CacheVariants, Client, Node, NodeConfig};
 
-const USAGE: &str = "usage: SECRET=... embedded-hiqlite 1|2|3 tls|plain, then a Raft port and an API port for each node";
+const USAGE: &str = "usage: SECRET=... embedded-hiqlite 1|2|3, then a Raft port and an API port for each node";
 /// Ten times hiqlite's default, to keep its snapshot cost low.
 const SNAPSHOT_ENTRIES: u64 = 100_000;
 
@@ -43,12 +43,8 @@ impl load::Store for Client {
 
 fn config() -> Option<NodeConfig> {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let [id, traffic, ports @ ..] = &words[..] else { return None };
-    let tls = match traffic.as_str() {
-        "tls" => Some(ServerTlsConfig::TlsAutoCertificates),
-        "plain" => None,
-        _ => return None,
-    };
+    let [id, ports @ ..] = &words[..] else { return None };
+    let tls = Some(ServerTlsConfig::TlsAutoCertificates);
     let ports: Vec<u16> = ports.iter().map(|port| port.parse().ok()).collect::<Option<_>>()?;
     let address = |port: u16| format!("127.0.0.1:{port}");
     let node = |(id, pair): (u64, &[u16])| Node {
