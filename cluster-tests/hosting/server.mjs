@@ -1,14 +1,17 @@
-// The game of the recipes. RELEASE names the release, and FLAW makes it a broken one.
+// The game of the recipes and of the machines. RELEASE names the release, and FLAW makes it a broken one.
+// With PUBLIC_ADDRESS, it uses only the presence and the driver: its rooms stay in their process, and it answers the
+// test's calls.
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { defineRoom, matchMaker, Room } from "@colyseus/core";
-import { defineServer, movable } from "quorate/colyseus";
+import { defineRoom, matchMaker, Room, Server } from "@colyseus/core";
+import { answer } from "../rig/answer.mjs";
 
-const { FLAW, PORT, RELEASE } = process.env;
+const { FLAW, PORT, PUBLIC_ADDRESS, RELEASE } = process.env;
 const MEGABYTE = 1_000_000;
 
 class Counter extends Room {
+  maxClients = 8;
   count = 0;
 
   onCreate() {
@@ -31,7 +34,25 @@ class Counter extends Room {
   }
 }
 
-const server = defineServer({ greet: false, rooms: { counter: defineRoom(movable(Counter)) } });
+async function withMovableRooms() {
+  const { defineServer, movable } = await import("quorate/colyseus");
+  return defineServer({ greet: false, rooms: { counter: defineRoom(movable(Counter)) } });
+}
+
+async function withPlainRooms() {
+  const { ClusterDriver, ClusterPresence } = await import("quorate");
+  const presence = new ClusterPresence();
+  const server = new Server({
+    greet: false,
+    presence,
+    driver: new ClusterDriver(presence),
+    publicAddress: PUBLIC_ADDRESS,
+  });
+  server.define("counter", Counter).filterBy(["mode"]).enableRealtimeListing();
+  return server;
+}
+
+const server = await (PUBLIC_ADDRESS ? withPlainRooms() : withMovableRooms());
 if (FLAW === "throws") {
   await sleep(500);
   throw new Error("a bug of this release");
@@ -43,3 +64,12 @@ if (FLAW === "killed") {
   process.kill(process.pid, "SIGKILL");
 }
 await server.listen(Number(PORT ?? 2567));
+if (PUBLIC_ADDRESS) {
+  answer({
+    processId: () => matchMaker.processId,
+    status: () => matchMaker.presence.handle.status(),
+    rooms: () => matchMaker.query({}),
+    createHere: async () => (await matchMaker.handleCreateRoom("counter", { mode: "stay" })).roomId,
+    presence: (method, ...args) => matchMaker.presence[method](...args),
+  });
+}

@@ -1,7 +1,7 @@
 // A release that passes its probes, and throws an uncaught error some seconds after it has taken over a room.
 import { setTimeout as sleep } from "node:timers/promises";
 import { matchMaker } from "@colyseus/core";
-import "./game.mjs";
+import "../../../deploy/game/game.mjs";
 
 while (matchMaker.stats.local.roomCount === 0) await sleep(100);
 setTimeout(() => {

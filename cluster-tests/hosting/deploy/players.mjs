@@ -2,8 +2,9 @@
 // Each move raises the count of its room and a total in the cluster, so a lost or repeated move or write shows in one of them.
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@colyseus/sdk";
-import { heard, within } from "../harness.mjs";
-import { fail } from "./processes.mjs";
+import { poll, within } from "../../rig/steps.mjs";
+import { fail } from "../platform/processes.mjs";
+import { ask, stay } from "../players.mjs";
 
 const ROOM_SIZE = 4;
 const MOVE_INTERVAL_MS = 1000;
@@ -30,22 +31,17 @@ export class Players {
       if (index % ROOM_SIZE === 0) this.matches.push([]);
       const match = this.matches.at(-1);
       const room = await (match[0] ? this.client.joinById(match[0].room.roomId) : this.client.create("counter"));
-      const player = { room, moves: 0, isLost: false };
+      const player = stay(room, (answer) => player.onAnswer(answer));
+      player.moves = 0;
       room.onReconnect(() => this.figures.reconnections++);
-      room.onLeave((code) => {
-        player.isLost = true;
-        fail(`a player of ${room.roomId} is lost with the code ${code}`);
-      });
-      room.onMessage("added", (answer) => player.onAnswer(answer));
       match.push(player);
     }
   }
 
   /** Makes a move. Its write must return a new total, above all that were acknowledged before it. */
-  async #move(room, answer) {
+  async #move(send) {
     const [before, began] = [this.highest, performance.now()];
-    room.send("add");
-    const { total } = await within(TIMEOUT_MS, answer);
+    const { total } = await within(TIMEOUT_MS, send());
     if (!(total > before) || this.totals.has(total)) throw new Error(`its write returned ${total} after ${before}`);
     this.totals.add(total);
     this.highest = Math.max(this.highest, total);
@@ -58,16 +54,14 @@ export class Players {
     for (let isLast = false; !isLast && !player.isLost; player.moves++) {
       await sleep(2 * MOVE_INTERVAL_MS * Math.random());
       isLast = !this.isPlaying;
-      const answer = new Promise((resolve) => (player.onAnswer = resolve));
-      await this.#move(player.room, answer).catch((error) => fail(`a move in ${player.room.roomId}: ${error.message}`));
+      const send = () => new Promise((resolve) => ((player.onAnswer = resolve), player.room.send("add")));
+      await this.#move(send).catch((error) => fail(`a move in ${player.room.roomId}: ${error.message}`));
     }
   }
 
   async #visit() {
     const room = await this.client.joinOrCreate("counter");
-    const left = new Promise((resolve) => room.onLeave(resolve));
-    const lost = left.then((code) => Promise.reject(new Error(`lost in ${room.roomId} with the code ${code}`)));
-    await this.#move(room, Promise.race([heard(room, "added"), lost]));
+    await this.#move(() => ask(room));
     this.figures.visits++;
     await room.leave();
   }
@@ -86,9 +80,8 @@ export class Players {
   async #checkMatch(match) {
     const moves = match.reduce((sum, player) => sum + player.moves, 0);
     const counts = () => match.map(({ room }) => room.state.count);
-    for (const end = performance.now() + TIMEOUT_MS; counts().some((count) => count !== moves); await sleep(50)) {
-      if (performance.now() > end) return fail(`${match[0].room.roomId} shows ${counts()} after ${moves} moves`);
-    }
+    if (!(await poll(TIMEOUT_MS, () => counts().every((count) => count === moves))))
+      fail(`${match[0].room.roomId} shows ${counts()} after ${moves} moves`);
   }
 
   /** Plays until `act` has ended, checks every match and write, and returns the figures. */

@@ -2,14 +2,14 @@
 //
 // Invariant: each match follows the same moves to a draw, so a player can check every board that it is shown.
 import { randomUUID } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
-import { ADDRESS, fail } from "./processes.mjs";
-import { connect } from "./room-client.mjs";
+import { connect } from "../../../src/api/room/client.js";
+import { Program } from "../../rig/launch.mjs";
+import { until } from "../../rig/steps.mjs";
+import { ADDRESS, fail } from "../platform/processes.mjs";
 
 const PLAYERS = 6;
 const DRAW = [..."145315346016644250660300343106431125225522"].map(Number);
 const THINK_MS = 200;
-const POLL_MS = 50;
 /** A release that is to be killed runs for this long, which gives it time to get a vote. */
 const KILL_AFTER_MS = 2000;
 /** The first is no container's address, so `main` fails after the join. No health check reaches the second. */
@@ -30,16 +30,14 @@ export class FourInARow {
   /** The machine of each node. @type {Map<string, string>} */
   #machines = new Map();
 
-  /** Releases alternate between two program files. @param {string} _recipe @param {import("./service.mjs").Release} release */
-  command(_recipe, { number, flaw }) {
-    return { words: [`./four-in-a-row-${number % 2}`, ...(flaw ? [FLAWED_ADDRESSES[flaw]] : [])], variables: {} };
-  }
-
-  watch({ child, machine, release }) {
-    child.stdout.once("data", (line) => {
-      this.#machines.set(String(line).trim().split(" ").at(-1), machine.name);
-      if (release.flaw === "killed") setTimeout(() => child.kill("SIGKILL"), KILL_AFTER_MS);
+  /** Releases alternate between two program files. @param {import("../platform/container.mjs").Container} container */
+  launch({ machine, release: { number, flaw } }, options) {
+    const program = new Program([`./four-in-a-row-${number % 2}`, ...(flaw ? [FLAWED_ADDRESSES[flaw]] : [])], options);
+    program.child.stdout.once("data", (line) => {
+      this.#machines.set(line.trim().split(" ").at(-1), machine.name);
+      if (flaw === "killed") setTimeout(() => program.kill(), KILL_AFTER_MS);
     });
+    return program;
   }
 
   join() {
@@ -88,21 +86,16 @@ export class FourInARow {
     this.answers[player] = { at, host: this.#machines.get(node) };
   }
 
-  /** The step has the deadline. @param {() => boolean} isDone */
-  async #until(isDone) {
-    while (!this.hasEnded && !isDone()) await sleep(POLL_MS);
-  }
-
   /** Waits until each player has seen a new move. Only one release runs by then. */
   playIn() {
     const now = performance.now();
-    return this.#until(() => this.answers.every(({ at }) => at > now));
+    return until(() => this.hasEnded || this.answers.every(({ at }) => at > now));
   }
 
   /** Waits until each player has finished its match, and joins the next as a new player. */
   visit() {
     const before = [...this.#finished];
-    return this.#until(() => this.#finished.every((count, player) => count > before[player]));
+    return until(() => this.hasEnded || this.#finished.every((count, player) => count > before[player]));
   }
 
   /** The example stores no other data. */

@@ -4,37 +4,19 @@ import { readFileSync } from "node:fs";
 import { load } from "js-yaml";
 
 /**
- * @typedef {object} Platform
- * @property {Record<string, string>} settings the variables that the recipe sets
- * @property {(ids: { release: number, deploy: number, number: number, slot: number }) => object} [variables] the host's own
- * @property {string} command
- * @property {number} port
- * @property {string} [healthPath] without it, an open port is healthy
- * @property {number} [healthSeconds] the interval of the health check
- * @property {(4 | 6)[]} families the IP versions of the private network
- * @property {string} [name] the DNS name of the containers
- * @property {string[]} [aliases] their other names
- * @property {number} [staleSeconds] for how long DNS still lists a container that has ended
- * @property {boolean} [listsOnlyHealthy] whether DNS waits for the health check
- * @property {"overlap" | "stop-first" | "together"} order when the new container starts, relative to the old one's signal
- * @property {boolean} [isRolling] whether it replaces one container at a time
- * @property {boolean} [ignoresFailure] whether it stops the old release although the new one has ended
- * @property {number} [overlapSeconds] the time between the proxy's switch and the signal
- * @property {NodeJS.Signals} [signal] SIGTERM by default
- * @property {number} graceSeconds
- * @property {"container" | "machine"} [restarts] what it restarts after a crash. Otherwise it starts a new container.
- * @property {boolean} [updatesInPlace] whether a new release gets the old one's machine
- * @property {boolean} [sharesKernel]
- * @property {boolean} [isOneMachine] whether all processes share a machine, on which each listens at a Unix socket
- * @property {boolean} [isWarned] whether the settings deserve the warning about the next deploy
+ * `isWarned` says that the settings deserve the warning about the next deploy.
+ *
+ * @typedef {import("../platform/service.mjs").Platform & { isWarned?: boolean }} Platform
  */
 
 /** An assumption for DNS that spans machines. It outlasts a restart, so a replacement sees the dead address. */
 const STALE_SECONDS = 5;
 
 /** Returns the code blocks of a recipe as one text. @param {string} name */
-const codeOf = (name) =>
-  [...readFileSync(`${name}.md`, "utf8").matchAll(/^```\w+\n(.*?)^```/gms)].map(([, code]) => code).join("\n");
+function codeOf(name) {
+  const recipe = readFileSync(new URL(`../../../docs/hosting/${name}.md`, import.meta.url), "utf8");
+  return [...recipe.matchAll(/^```\w+\n(.*?)^```/gms)].map(([, code]) => code).join("\n");
+}
 
 /** @param {string} code @param {RegExp} pattern */
 const find = (code, pattern) => code.match(pattern)?.[1] ?? assert.fail(`the recipe has no ${pattern}`);
@@ -60,7 +42,7 @@ function railway(without = []) {
     }),
     command: find(code, /Start Command: +(.+)/),
     port: 8080,
-    healthPath: find(code, /Healthcheck Path: +(\S+)/),
+    readiness: { path: find(code, /Healthcheck Path: +(\S+)/) },
     families: [4, 6],
     name,
     staleSeconds: STALE_SECONDS,
@@ -89,7 +71,7 @@ function render(isFree) {
     }),
     command: service.startCommand,
     port: 10000,
-    healthPath: service.healthCheckPath,
+    readiness: { path: service.healthCheckPath },
     families: isFree ? [] : [4],
     name,
     staleSeconds: STALE_SECONDS,
@@ -114,8 +96,7 @@ function fly(strategy) {
     }),
     command: find(code, /\bapp = "(node .+)"/),
     port: Number(find(code, /internal_port = (\d+)/)),
-    healthPath: find(code, /path = "(.+?)"/),
-    healthSeconds: Number(find(code, /interval = "(\d+)s"/)),
+    readiness: { path: find(code, /path = "(.+?)"/), periodSeconds: Number(find(code, /interval = "(\d+)s"/)) },
     families: [6],
     name: "game.internal",
     aliases: ["app.process.game.internal"],
@@ -151,8 +132,10 @@ function cloudRun() {
     variables: ({ release }) => ({ K_SERVICE: "game", K_CONFIGURATION: "game", K_REVISION: `game-${release}` }),
     command: `${find(code, /--command (\S+)/)} ${find(code, /--args (\S+)/)}`,
     port: 8080,
-    healthPath: find(code, /httpGet\.path=([^\s,]+)/),
-    healthSeconds: Number(find(code, /periodSeconds=(\d+)/)),
+    readiness: {
+      path: find(code, /httpGet\.path=([^\s,]+)/),
+      periodSeconds: Number(find(code, /periodSeconds=(\d+)/)),
+    },
     families: [],
     order: "overlap",
     // An idle instance may stay for this long.
@@ -172,6 +155,7 @@ function colyseusCloud() {
       SUBDOMAIN: "10",
       SERVER_NAME: "77.0.254:8080",
       NODE_APP_INSTANCE: slot,
+      PORT: 2567,
     }),
     command: `node ${find(code, /script: "(.+?)"/)}`,
     port: 2567,

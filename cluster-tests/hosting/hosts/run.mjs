@@ -4,14 +4,15 @@ import assert from "node:assert/strict";
 import { mkdirSync } from "node:fs";
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { finish, step, within } from "../harness.mjs";
-import { Network } from "../machines.mjs";
-import { startEdge } from "./edge.mjs";
+import { Balancer } from "../../rig/balancer.mjs";
+import { Network } from "../../rig/machines.mjs";
+import { finish, until } from "../../rig/steps.mjs";
+import { socketOf } from "../platform/container.mjs";
+import { ENTRANCE, SECRET, fail, faultless, isHealthy } from "../platform/processes.mjs";
+import { Service } from "../platform/service.mjs";
 import { FourInARow } from "./four-in-a-row.mjs";
 import { Matches, MOVE_INTERVAL_MS } from "./matches.mjs";
 import { PLATFORMS } from "./platforms.mjs";
-import { SECRET, faults } from "./processes.mjs";
-import { Service } from "./service.mjs";
 
 const STEP_TIMEOUT_MS = 120_000;
 const BETWEEN_STEPS_MS = 2000;
@@ -29,21 +30,33 @@ if (settings.QUORATE_STORE) settings.QUORATE_STORE = `file://${folder}/store`;
 
 const network = new Network(folder, platform.families);
 const matches = language === "rust" ? new FourInARow() : new Matches();
-const service = new Service(platform, network, matches);
-/** The releases that have served, with the current one last. @type {import("./service.mjs").Release[]} */
+const service = new Service(platform, network, (container, options) => {
+  const program = matches.launch(container, options);
+  program.child.stderr.on("data", (text) => {
+    if (!platform.isWarned && text.includes("would lose matches")) fail(`the recipe gets a warning: ${text}`);
+  });
+  return program;
+});
+/** The releases that have served, with the current one last. @type {import("../platform/service.mjs").Release[]} */
 const history = [{ number: 0 }];
+
+/** A path that begins with a port is a process' public address, and leads only to that process. @param {string} path */
+function route(path) {
+  const [, port, rest] = path.match(/^\/(\d{4})(\/.*)/) ?? [];
+  return port && [socketOf(port), rest];
+}
 
 async function start() {
   mkdirSync(`${folder}/store`, { mode: 0o700 });
   await network.serveDns(platform.name ?? "unused.internal", ...(platform.aliases ?? []));
   if (platform.isOneMachine) mkdirSync("/run/colyseus");
-  await startEdge(() => service.targets);
-  await service.start(history[0], Number(instances));
+  await new Balancer(() => service.targets, { isHttp: true, route }).listen(ENTRANCE);
+  await service.add(history[0], Number(instances));
   await matches.ask("fill", Number(megabytes));
   await matches.join();
 }
 
-/** @param {import("./service.mjs").Release} release */
+/** @param {import("../platform/service.mjs").Release} release */
 async function deploy(release) {
   assert.ok(await service.deploy(release), "the release has ended before it was healthy");
   history.push(release);
@@ -69,7 +82,9 @@ async function play({ act, kills }) {
   matches.figures = { pauseMs: 0, undone: 0 };
   await act();
   await matches.playIn(history.at(-1).number);
-  await service.recover();
+  // Rooms play on during an outage, but are not saved.
+  for (const { address } of platform.isOneMachine ? [] : service.active)
+    await until(() => isHealthy(`http://${address}/__ready`), { everyMs: 200 });
   await sleep(BETWEEN_STEPS_MS);
   await matches.visit();
   await matches.playIn(history.at(-1).number);
@@ -77,22 +92,14 @@ async function play({ act, kills }) {
   const pause = `pause ${(pauseMs / 1000).toFixed(1)} s (goal ${kills ? 10 : 2} s)`;
   const figures = `${pause}, ${undone} moves undone, load ${loadavg()[0].toFixed(1)}`;
   assert.equal(await matches.ask("weigh", Number(megabytes)), Number(megabytes), "megabytes of other data");
-  assert.ok(faults.length === 0 && undone <= (kills ? UNDONE_MAX_MS / MOVE_INTERVAL_MS : 0), figures);
+  assert.ok(undone <= (kills ? UNDONE_MAX_MS / MOVE_INTERVAL_MS : 0), figures);
   return figures;
 }
 
 /** Ends the run at a failure, because each step builds on the one before. */
 async function check(name, act) {
-  let hasPassed = false;
-  const run = async () => {
-    const figures = await within(STEP_TIMEOUT_MS, act());
-    hasPassed = true;
-    return figures;
-  };
-  const began = new Date().toISOString().slice(11, 19);
-  await step(`${began} ${name}`, run, 2 * STEP_TIMEOUT_MS);
-  if (hasPassed) return;
-  console.log([...faults, `the logs are in ${folder}`].join("\n"));
+  if (await faultless(name, act, STEP_TIMEOUT_MS)) return;
+  console.log(`the logs are in ${folder}`);
   finish();
 }
 

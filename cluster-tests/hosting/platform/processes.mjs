@@ -1,47 +1,34 @@
-// What the platforms share: processes with a log, health checks, and the list of faults.
-import { spawn } from "node:child_process";
+// What the suites of this folder share: the players' address, programs with a log, health checks, and steps that fail
+// at a fault.
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
 import { appendFileSync } from "node:fs";
 import { get } from "node:http";
 import { join } from "node:path";
-import { BRIDGE_IP } from "../machines.mjs";
+import { BRIDGE_IP } from "../../rig/machines.mjs";
+import { step, within } from "../../rig/steps.mjs";
 
-export const BALANCER_PORT = 8080;
-export const ADDRESS = `http://${BRIDGE_IP}:${BALANCER_PORT}`;
+/** Where the balancer listens. */
+export const ENTRANCE = { host: BRIDGE_IP, port: 8080 };
+export const ADDRESS = `http://${ENTRANCE.host}:${ENTRANCE.port}`;
 export const SECRET = randomBytes(32).toString("hex");
 
 /** What has gone wrong in the current step. @type {string[]} */
-export const faults = [];
+const faults = [];
 const stamped = (text) => `${new Date().toISOString()} ${text}`;
 export const fail = (text) => void faults.push(stamped(text));
 
-/** Starts a command on a machine. Its `ended` resolves to the exit code or the signal. */
-export function launch(machine, command, env) {
-  const [program, ...words] = [...machine.enter, `--wd=${process.cwd()}`, ...command];
-  const { PATH, NAPI_RS_NATIVE_LIBRARY_PATH, NODE_COMPILE_CACHE, QUORATE_LOG = "info" } = process.env;
-  const child = spawn(program, words, {
-    env: { PATH, NAPI_RS_NATIVE_LIBRARY_PATH, NODE_COMPILE_CACHE, QUORATE_LOG, TMPDIR: machine.temporary, ...env },
-    stdio: ["ignore", "pipe", "pipe"],
-  });
-  const log = (text) => appendFileSync(join(machine.network.folder, `${machine.name}.log`), stamped(text));
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", log);
-  const ended = once(child, "exit").then(([code, signal]) => code ?? signal);
-  ended.then((end) => log(`${command.join(" ")} ended with ${end}\n`));
-  return Object.assign(child, { ended });
-}
+/** Returns a function that appends to a log. @param {string} folder @param {string} name */
+export const logTo = (folder, name) => (text) => appendFileSync(join(folder, `${name}.log`), stamped(text));
 
-/** Sends the signal, and SIGKILL after the grace period. Returns the exit code or the signal. */
-export function terminate(child, seconds, signal = "SIGTERM") {
-  child.kill(signal);
-  const timer = setTimeout(() => child.kill("SIGKILL"), 1000 * seconds);
-  return child.ended.finally(() => clearTimeout(timer));
-}
-
-/** Starts HAProxy on the bridge. */
-export function startBalancer(network, file, env) {
-  const bridge = { network, name: "haproxy", enter: ["nsenter", `--net=/proc/${process.pid}/ns/net`] };
-  launch(bridge, ["haproxy", "-f", file], env).ended.then((end) => fail(`HAProxy ended with ${end}`));
+/**
+ * Returns the options of a `Program` on a machine, which has only these variables.
+ *
+ * @param {import("../../rig/machines.mjs").Machine} machine
+ * @param {object} [env]
+ */
+export function on({ enter, temporary, name, network }, env) {
+  const { QUORATE_LOG = "info" } = process.env;
+  return { enter, isBare: true, env: { QUORATE_LOG, TMPDIR: temporary, ...env }, log: logTo(network.folder, name) };
 }
 
 /** Returns whether a request on a new connection gets the status 200 in time. */
@@ -50,3 +37,17 @@ export const isHealthy = (url, seconds = 2) =>
     const options = { agent: false, signal: AbortSignal.timeout(1000 * seconds) };
     get(url, options, (reply) => resolve(reply.resume().statusCode === 200)).on("error", () => resolve(false));
   });
+
+/** Runs a step, which also fails if there was a fault. Returns whether it has passed. */
+export async function faultless(name, act, limitMs) {
+  let hasPassed = false;
+  const run = async () => {
+    const figures = await within(limitMs, act());
+    hasPassed = faults.length === 0;
+    if (!hasPassed) throw new Error(`${faults.length} faults; ${figures}`);
+    return figures;
+  };
+  await step(`${new Date().toISOString().slice(11, 19)} ${name}`, run, 2 * limitMs);
+  for (const fault of faults.splice(0).slice(0, 20)) console.log(fault);
+  return hasPassed;
+}
