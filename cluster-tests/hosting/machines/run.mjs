@@ -132,6 +132,12 @@ async function crash() {
 const lose = async () => removeAll(await crash());
 const retire = async (count) => removeAll((await ranked()).slice(0, count).flatMap(withdraw));
 
+/** Keeps the lost machine in DNS. If DNS dropped it, the other would take that for the end of a deploy, and continue. */
+function loseListed() {
+  platform.staleSeconds = 3600;
+  return lose();
+}
+
 async function reboot() {
   const its = await crash();
   await sleep(REBOOT_MS);
@@ -228,7 +234,7 @@ const events = [
   ["6 shrink to 2 at once, the leader's among them", () => retire(4)],
   ["of 2, the one with most votes reboots", reboot],
   ["2 are cut apart", () => cut(1)],
-  ["of 2, the one with most votes never returns", lose, goesOn ? settle : staysHalted],
+  ["of 2, the one with most votes never returns", ...(goesOn ? [lose] : [loseListed, staysHalted])],
 ];
 
 const seconds = (ms) => `${(ms / 1000).toFixed(1)} s`;
