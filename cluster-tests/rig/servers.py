@@ -139,9 +139,12 @@ class Cluster(Servers):
 
     def node(self, *flags):
         seeds = [word for one in self if one.poll() is None for word in ("--seed", one.address)]
-        node = self.start(*self.command, "--secret-file", self.folder / "secret", *seeds, *flags, *PORTS)
+        node = self.serve(*self.command, "--secret-file", self.folder / "secret", *seeds, *flags)
         node.flags = flags
-        return self.ready(node)
+        return node
+
+    def serve(self, *words):
+        return self.ready(self.start(*words, *PORTS))
 
     def ready(self, node, seconds=90):
         """Waits until a node prints its addresses."""
