@@ -144,7 +144,7 @@ answer({
       lobby = await games.at(-1).client.joinOrCreate("lobby");
       lobby.onMessage("*", (type, [, row]) => type === "+" && row.clients > 0 && shown.get(row.metadata.map)?.());
     }
-    if (rooms > 0 || lobby) for (const at of range(3)) await plays[name](at);
+    if (rooms > 0 || name === "lobby") for (const at of range(3)) await plays[name](at);
   },
   rest: (ms) => costOf(() => sleep(ms)),
   /** Begins a play at a steady rate, whether or not the earlier ones have ended. */
