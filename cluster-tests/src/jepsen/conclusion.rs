@@ -109,6 +109,7 @@ impl Conclusion {
             lines.push(format!("history.jsonl and report.html are in {}", self.folder.display()));
         }
         if end != RunStatus::Valid {
+            lines.extend(overload());
             lines.push(format!("logs and data are kept in {}", env.cluster.keep().display()));
         }
         Ok(Report { end, lines })
@@ -137,6 +138,9 @@ impl Conclusion {
             ..RunSummary::default()
         };
         let mut summary = summary.with_verdict(&totals.verdict);
+        if end != RunStatus::Valid {
+            summary.remarks.extend(overload());
+        }
         if end == RunStatus::Rejected {
             summary.judgement = Judgement::Unknown;
         }
@@ -176,6 +180,19 @@ pub(super) fn command_line() -> String {
         std::env::current_exe().is_ok_and(|it| it.iter().any(|part| part == "release"));
     let run = if is_release { "cluster-tests/run --release" } else { "cluster-tests/run" };
     std::env::args().skip(1).fold(run.to_owned(), |line, word| format!("{line} {word}"))
+}
+
+/// Describes the load of the machine, if it has had over three times the work that its cores can do.
+fn overload() -> Option<String> {
+    let text = std::fs::read_to_string("/proc/loadavg").ok()?;
+    let load: f64 = text.split(' ').next()?.parse().ok()?;
+    let cores = std::thread::available_parallelism().ok()?.get();
+    (load > 3.0 * cores as f64).then(|| {
+        format!(
+            "The machine was overloaded, with a load of {load} on {cores} cores. That can make \
+             things late, but it excuses no wrong answer."
+        )
+    })
 }
 
 /// Counts the faults whose effect was seen. A mix counts by its parts.

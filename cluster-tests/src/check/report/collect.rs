@@ -73,7 +73,10 @@ impl ReportData {
                 self.head = Some(head.clone());
             }
             Line::Operation(operation) => {
-                self.bins.add(operation);
+                // A leave is no request, and so has no latency.
+                if operation.call != Call::Leave {
+                    self.bins.add(operation);
+                }
                 if operation.is_logged_write() {
                     self.add_write(seconds(operation.returned));
                 }

@@ -125,7 +125,7 @@ fn findings(summary: &RunSummary) -> Option<String> {
         if lines.len() > LINES_MAX {
             text += &format!("and {} more\n", lines.len() - LINES_MAX);
         }
-        text += "</pre></details>\n";
+        text += "</pre>\n</details>\n";
     }
     let intro = "<p>These are the first findings, each with the operations that show it. \
          Times are seconds since the start.</p>";

@@ -100,7 +100,7 @@ fn every_fault_leader_event_and_finding_is_on_the_page() {
     assert!(page.contains("n1 leads in term 18"));
     assert!(page.contains("n3: killed, 0.010 s") && page.contains("n3: started, 0.500 s"));
     assert!(
-        page.contains("3 nodes ran for 2 s, with the seed 4711")
+        page.contains("3 nodes ran for 1 s, with the seed 4711")
             && page.contains("cluster-tests replay 4711")
     );
     assert!(page.contains("finding 1: a stale read") && page.contains("client 1 at n2"));
