@@ -185,7 +185,7 @@ async fn a_leader_whose_clock_is_set_hours_ahead_of_the_others_expires_nothing()
     let mut client = skewed.cluster.node(leader)?.client().await?;
     client.ask("SET after v PX 1200000").await?;
     client.ask(&format!("SET until v PXAT {}", now() + 20 * MINUTE)).await?;
-    set_wall_clock(&skewed.clocks[leader], 8 * HOUR)?;
+    set_wall_clock(&skewed.clocks[leader - 1], 8 * HOUR)?;
     wait_for("the clock to be set", TIMEOUT, || async {
         let reply = skewed.cluster.node(leader)?.client().await?.ask("INFO server").await?;
         let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
