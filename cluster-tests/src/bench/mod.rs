@@ -5,8 +5,6 @@
 
 pub mod crowd;
 pub mod fanout;
-pub mod loads;
-pub mod million;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -22,16 +20,12 @@ const LOAD_MAX: f64 = 3.0;
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "In Python: throughput, cost, memory, packets, calls, durable, scripts, leaderboard, limits, \
-    streams, rdb, jobs, distance, eviction, game, joins, fleet, outages, hiqlite, instructions. \
-    `bench compare` runs several, and `bench compare --help` lists their options."
+    streams, rdb, jobs, distance, eviction, fleet, outages, hiqlite, instructions, loads, million, \
+    matchmaking. `bench compare` runs several, and `bench compare --help` lists their options."
 )]
 pub enum Bench {
     /// Delivery to many listeners at three processes, beside redis-server and NATS
     Fanout(fanout::Line),
-    /// Latency of other clients while one client runs a heavy load, compared with redis-server
-    Loads(loads::Line),
-    /// Memory, snapshots and the start from disk with many keys
-    Million(million::Line),
     /// A thousand nodes that run a game: their start, costs, deaths of replicas, and limits
     Crowd(crowd::Line),
     /// A benchmark written in Python
@@ -51,8 +45,6 @@ impl Bench {
         match self {
             Self::Crowd(line) => crowd::run(line).await,
             Self::Fanout(line) => fanout::run(line).await,
-            Self::Loads(line) => loads::run(line).await,
-            Self::Million(line) => million::run(line).await,
             Self::Other(words) => exec_suite("bench", words),
         }
     }

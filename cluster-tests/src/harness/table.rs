@@ -26,17 +26,6 @@ impl Table {
         self.values.push((intern(&mut self.rows, row), intern(&mut self.columns, column), value));
     }
 
-    /// Adds the median, the 99th percentile and the longest of `times` as three rows, unless there
-    /// are none.
-    pub fn add_times(&mut self, row: &str, column: &str, mut times: Vec<std::time::Duration>) {
-        times.sort_unstable();
-        for (name, share) in [("median", 0.5), ("p99", 0.99), ("longest", 1.0)] {
-            if let Some(time) = super::figures::quantile(&times, share) {
-                self.add(&format!("{row}: {name}, µs"), column, time.as_secs_f64() * 1e6);
-            }
-        }
-    }
-
     fn median(&self, cell: (usize, usize)) -> Option<f64> {
         let in_cell = self.values.iter().filter(|(row, column, _)| (*row, *column) == cell);
         let mut values: Vec<f64> = in_cell.map(|(_, _, value)| *value).collect();

@@ -240,16 +240,6 @@ pub fn command(program: &Path, files_max: Option<u64>, data_max: Option<u64>) ->
     command
 }
 
-/// Returns the peak resident bytes of process `pid`, and resets the peak.
-///
-/// # Errors
-/// When the process is gone, or the system has no `/proc`.
-pub fn resident_peak(pid: u32) -> Outcome<u64> {
-    let peak = status_field(pid, "VmHWM:")?;
-    std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
-    Ok(peak)
-}
-
 /// Returns the memory that process `pid` holds resident, in bytes.
 ///
 /// # Errors

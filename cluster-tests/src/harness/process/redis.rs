@@ -44,18 +44,7 @@ impl RedisServer {
     /// # Errors
     /// When it does not answer within ten seconds.
     pub async fn start_at(program: &Path, address: SocketAddr, args: &[&str]) -> Outcome<Self> {
-        Self::start_command(Command::new(program), address, args).await
-    }
-
-    /// Like [`RedisServer::start_at`], but appends the arguments to a prepared command.
-    ///
-    /// # Errors
-    /// When it does not answer within ten seconds.
-    pub async fn start_command(
-        mut command: Command,
-        address: SocketAddr,
-        args: &[&str],
-    ) -> Outcome<Self> {
+        let mut command = Command::new(program);
         let folder = tempfile::tempdir()?;
         command.current_dir(folder.path());
         command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]);
