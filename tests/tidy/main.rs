@@ -148,10 +148,10 @@ fn function_end(tokens: &[Token<'_>], start: usize) -> usize {
 fn check_placeholders(tokens: &[Token<'_>], report: &mut impl FnMut(usize, String)) {
     for window in tokens.windows(3) {
         match [window[0].text, window[1].text, window[2].text] {
-            ["#", "[", "ignore"] => {
+            ["[", "ignore", "]"] => {
                 report(
                     window[0].line,
-                    "a test that is left out proves nothing; fix or remove it".to_owned(),
+                    "a test that is left out must say that it is slow".to_owned(),
                 );
             }
             ["mod", name, "{"] if CATCH_ALL_NAMES.contains(&name) => {

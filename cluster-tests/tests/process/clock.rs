@@ -167,18 +167,21 @@ async fn check_skew(ahead: i64) -> Outcome {
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn clock_ahead_affects_only_absolute_deadlines() -> Outcome {
     check_skew(HOUR).await?;
     check_skew(8 * HOUR).await
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn clock_behind_affects_only_absolute_deadlines() -> Outcome {
     check_skew(-HOUR).await?;
     check_skew(-8 * HOUR).await
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_leader_whose_clock_is_set_hours_ahead_of_the_others_expires_nothing() -> Outcome {
     let Some(skewed) = SkewedCluster::start(3, 0).await? else { return Ok(()) };
     let leader = skewed.cluster.leader().await?;

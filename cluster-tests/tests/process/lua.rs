@@ -116,6 +116,7 @@ async fn scripts_of_many_clients_take_effect_once_though_the_leader_is_killed() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn endless_script_delays_writes_but_not_reads() -> Outcome {
     // On a busy machine, the default could take longer than a client waits.
     let config = "[scripts]\ntime_max = \"1s\"\n".to_owned();

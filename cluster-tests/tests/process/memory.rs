@@ -114,6 +114,7 @@ async fn full_nodes_in_memory_survive_restart_and_take_in_a_new_node() -> Outcom
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn full_nodes_with_data_folders_survive_restart_and_take_in_a_new_node() -> Outcome {
     fill_and_restart(true).await
 }

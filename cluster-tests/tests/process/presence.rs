@@ -43,6 +43,7 @@ async fn cluster_presence_passes_shared_and_cluster_checks() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn the_presence_on_redis_and_on_a_redis_cluster_passes() -> Outcome {
     let Some(program) = redis_server() else {
         left_out("the presence on Redis, because no redis-server is in the search path");
@@ -64,6 +65,7 @@ async fn the_presence_on_redis_and_on_a_redis_cluster_passes() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn the_presence_for_redis_passes_at_the_ports_of_three_nodes() -> Outcome {
     let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(3).await?;

@@ -124,12 +124,14 @@ async fn peak_log_size_with_slow_voter(state_mib: usize) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_voter_that_is_slower_than_the_writes_does_not_make_the_log_grow_without_end() {
     let largest = peak_log_size_with_slow_voter(0).await;
     assert!(largest < 12 << 20, "{largest} bytes");
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn the_log_may_grow_to_the_size_of_a_large_state_for_a_slow_voter() {
     let largest = peak_log_size_with_slow_voter(14).await;
     assert!((13 << 20..18 << 20).contains(&largest), "{largest} bytes");

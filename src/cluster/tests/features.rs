@@ -96,6 +96,7 @@ async fn a_new_cluster_is_at_the_highest_level_before_its_first_session() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_new_command_is_refused_while_any_member_is_too_old_and_other_writes_go_on() {
     let old = supporting(Level::V0_2);
     let new = supporting(Level::NEWEST);

@@ -222,6 +222,7 @@ async fn a_snapshot_resumes_where_the_stream_broke() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_snapshot_completes_if_a_chunk_outlasts_the_leader_contact_timeout() {
     let network = MemoryNetwork::new(1);
     let nodes = with_large_state(&network, 3).await;
@@ -237,6 +238,7 @@ async fn a_snapshot_completes_if_a_chunk_outlasts_the_leader_contact_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_snapshot_completes_if_a_chunk_outlasts_the_stall_timeout() {
     let network = MemoryNetwork::new(1);
     let nodes = with_large_state(&network, 3).await;

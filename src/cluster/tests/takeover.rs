@@ -106,6 +106,7 @@ async fn a_loser_that_is_cut_off_before_the_snapshot_waits_until_the_winner_is_d
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn takeover_works_after_three_voters_shrink_to_two() {
     for victim in 0..3 {
         let world = World::new();

@@ -372,6 +372,7 @@ async fn a_leader_leaves_under_load_without_a_failed_write() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_voter_leaves_under_load_without_a_failed_write() {
     for spares in [0, 1] {
         leave_under_load(spares, |fleet| {
@@ -383,6 +384,7 @@ async fn a_voter_leaves_under_load_without_a_failed_write() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn an_observer_leaves_under_load_without_a_failed_write() {
     leave_under_load(1, |fleet| {
         let voters = fleet.voters();
@@ -450,6 +452,7 @@ async fn all_voters_leave(stagger: Duration, is_leader_first: bool) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn observers_take_over_when_all_voters_leave_at_once() {
     for stagger in [0, 5, 50] {
         for is_leader_first in [false, true] {

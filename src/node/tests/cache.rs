@@ -48,6 +48,7 @@ async fn expect_key(tracker: &Tracker) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn keys_read_on_a_follower_survive_eviction_across_a_leader_change() {
     for policy in ["allkeys-lru", "allkeys-lfu"] {
         let network = MemoryNetwork::new(1);

@@ -41,6 +41,7 @@ async fn is_write_visible(node: &Node, subscriber: &Subscriber) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_causal_subscriber_sees_writes_made_before_the_publish() {
     let network = MemoryNetwork::new(3);
     let nodes = three_nodes(&network).await;

@@ -52,6 +52,7 @@ async fn exists(node: &Node) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_ttl_follows_elapsed_time_despite_clock_jumps() {
     for jump in [DAY, -DAY] {
         let network = MemoryNetwork::new(1);

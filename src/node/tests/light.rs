@@ -409,6 +409,7 @@ async fn a_local_read_promotes_the_node() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn calls_survive_a_demotion() {
     let TestFleet { replicas, light, other, .. } = TestFleet::start(AUTO).await;
     assert!(replicas.iter().all(Node::keep_copy));
@@ -461,6 +462,7 @@ async fn a_far_region_gets_one_replica_as_its_gateway() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn light_nodes_of_a_small_fleet_move_from_observers_to_voters() {
     let network = MemoryNetwork::new(1);
     let replicas = join_all([1, 2, 3, 4, 5].map(|it| join(&network, it, CopyMode::Always))).await;

@@ -88,6 +88,7 @@ async fn a_session_that_outlasts_an_outage_loses_what_its_node_tried_to_remove()
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn the_failed_removals_of_a_light_node_take_effect() {
     for (cut, lasts) in [(&[4][..], false), (&[1, 2, 3], true)] {
         let network = MemoryNetwork::new(1);

@@ -66,6 +66,7 @@ async fn assert_broken(stream: &mut ByteStream) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn resumable_streams_lose_nothing_while_either_end_is_silent() {
     let network = MemoryNetwork::new(1);
     let [a, b, _c] = three_nodes(&network).await;
@@ -195,6 +196,7 @@ async fn messages_beyond_the_bound_of_an_absent_node_are_counted_as_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn messages_for_a_node_that_stays_away_are_dropped_and_reported() {
     let network = MemoryNetwork::new(6);
     let [a, b, _c] = three_nodes(&network).await;

@@ -40,6 +40,7 @@ async fn mortal_fleet() -> (Fleet, Abort, Deaths, Vec<Seat<Good>>) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_fatal_input_among_others_costs_two_processes_and_its_seat() {
     let (mut fleet, abort, mut deaths, mut seats) = mortal_fleet().await;
     let mut culprit = seats.remove(0);
@@ -62,6 +63,7 @@ async fn a_fatal_input_among_others_costs_two_processes_and_its_seat() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_fatal_tick_stops_its_room_and_no_other() {
     let (mut fleet, abort, mut deaths, mut seats) = mortal_fleet().await;
     let mut culprit = seats.remove(0);
@@ -81,6 +83,7 @@ async fn a_fatal_tick_stops_its_room_and_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_fatal_event_long_after_each_restore_stops_its_room() {
     let (mut fleet, abort, mut deaths, mut seats) = mortal_fleet().await;
     let mut culprit = seats.remove(0);
@@ -93,6 +96,7 @@ async fn a_fatal_event_long_after_each_restore_stops_its_room() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_slow_room_is_not_blamed_for_the_fatal_input_of_another() {
     let (mut fleet, abort, mut deaths, mut seats) = mortal_fleet().await;
     let mut culprit = seats.remove(0);
@@ -123,6 +127,7 @@ async fn a_panic_or_a_hang_costs_only_the_seat_that_caused_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn rooms_pass_over_a_broken_release() {
     let mut fleet = Fleet::start(4).await.unwrap();
     run::<Good>(&fleet, 0).await;
@@ -215,6 +220,7 @@ async fn a_seat_behind_a_broken_link_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_host_that_is_cut_off_stops_its_copy_and_ends_its_seats() {
     let (mut fleet, mut ann) = one_room().await;
     let mut bob = client(&fleet, 0).join("0", "bob").await.unwrap();

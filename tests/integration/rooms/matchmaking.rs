@@ -74,6 +74,7 @@ async fn rush<const MAX: usize, const LOCK: usize>(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn players_who_come_at_once_fill_their_rooms() {
     let (_fleet, handles) = distant_hosts::<Lobby<4>>().await;
     assert_eq!(rush(&handles, 60, ms(0), |_| true).await, [4; 15]);
@@ -81,6 +82,7 @@ async fn players_who_come_at_once_fill_their_rooms() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_thousand_players_fill_their_rooms() {
     for (machines, gap) in [(1, ms(0)), (3, ms(0)), (3, ms(10))] {
         let (_fleet, handles) = distant_hosts::<Lobby<4>>().await;
@@ -91,6 +93,7 @@ async fn a_thousand_players_fill_their_rooms() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn rooms_that_lock_themselves_fill_up() {
     let (_fleet, handles) = distant_hosts::<Lobby<1024, 3>>().await;
     assert_eq!(rush(&handles, 36, ms(0), |_| true).await, [3; 12]);
@@ -111,6 +114,7 @@ async fn a_room_that_hangs_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn players_outlast_the_process_that_gives_out_places() {
     for is_crash in [false, true] {
         let (mut fleet, handles) = distant_hosts::<Lobby<2>>().await;

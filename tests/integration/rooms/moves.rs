@@ -152,6 +152,7 @@ async fn a_host_that_is_cut_off_can_leave() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_seat_outlasts_a_long_time_without_a_leader() {
     let (network, [owner, front]) = fleet().await;
     open(&owner).await;

@@ -32,6 +32,7 @@ async fn inputs_that_are_sent_again_keep_their_order_across_seats() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_new_seat_follows_the_inputs_of_the_old_one_and_counts_them() {
     for (is_dropped, has_crash) in [(true, false), (false, false), (true, true), (false, true)] {
         let (mut fleet, mut old) = one_room().await;

@@ -109,6 +109,7 @@ async fn a_refused_join_says_why_and_replaces_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_panic_at_the_end_of_a_kept_place_stops_a_busy_room() {
     let fleet = Fleet::start(3).await.unwrap();
     let (rooms, _events) = tables(&fleet).await;

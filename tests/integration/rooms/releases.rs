@@ -169,6 +169,7 @@ async fn rooms_go_to_the_highest_version_and_never_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_large_room_moves_to_another_release_over_a_slow_link() {
     let mut fleet = Fleet::start(3).await.unwrap();
     run::<Good>(&fleet, 0).await;

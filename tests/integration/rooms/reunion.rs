@@ -143,6 +143,7 @@ async fn neither_an_absent_client_nor_absurd_times_stop_a_restored_room() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_restored_room_stands_still_for_as_long_as_clients_try() {
     for (outage, has_left) in [(secs(100), false), (secs(400), true)] {
         let (mut fleet, _) = start().await;
@@ -186,6 +187,7 @@ async fn a_client_waits_for_a_fix_unless_its_own_input_has_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_player_who_searches_again_returns_only_to_an_unused_place() {
     for event in ["drop", "kill", "input", "leave", "stay"] {
         let (mut fleet, rooms) = start().await;

@@ -105,6 +105,7 @@ async fn a_burst_beyond_all_queues_is_slowed_down_and_arrives_whole() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn seats_need_no_byte_streams_of_their_own() {
     let (_network, [owner, front]) = fleet().await;
     open(&owner).await;

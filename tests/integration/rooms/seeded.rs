@@ -138,6 +138,7 @@ async fn check(seed: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn healthy_rooms_lose_nothing_beside_faults_and_bugs() {
     let usual = if std::env::var_os("QUICK_TESTS").is_some() { "1..2" } else { "1..9" };
     let seeds = std::env::var("ROOM_SEEDS").unwrap_or_else(|_| usual.to_owned());

@@ -44,6 +44,7 @@ async fn write(presence: &ClusterPresence, until: Instant) -> Vec<u32> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn no_write_overtakes_another_in_cuts_that_end_sessions() {
     for seed in 1..=4 {
         let network = MemoryNetwork::new(seed);

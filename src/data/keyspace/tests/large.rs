@@ -49,6 +49,7 @@ fn complete(mut answer: Answer) -> (Reply, usize) {
 }
 
 #[test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 fn large_reply_is_built_in_steps_and_ignores_later_writes() {
     let reads = [
         "SMEMBERS s",

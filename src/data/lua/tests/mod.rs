@@ -241,6 +241,7 @@ fn scripts_share_no_state() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 fn a_script_that_exceeds_a_limit_has_no_effect() {
     let mut env = Harness::new();
     let memory = "-ERR the script needs more than the 67108864 bytes of memory that scripts may use (scripts.memory_max); it had no effect";
@@ -310,6 +311,7 @@ fn each_script_gets_a_new_random_seed() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 fn script_cache_keeps_recently_used_and_loaded_scripts() {
     let name = |body: &[u8]| crate::command::script::ScriptName::of(body).to_string();
     let used = name(b"return 1");

@@ -120,6 +120,7 @@ async fn a_flood_is_bounded_and_counted_on_both_sides() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn endless_flood_does_not_starve_streams() {
     let network = MemoryNetwork::new(3);
     let (one, _two, _datagrams) = linked_pair(&network).await;

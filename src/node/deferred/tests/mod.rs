@@ -294,6 +294,7 @@ async fn stray_markers_hold_up_no_reader() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn reads_see_the_last_acknowledged_count_across_random_cuts() {
     let network = MemoryNetwork::new(1);
     let nodes = fleet(&network).await;

@@ -189,6 +189,7 @@ async fn many_uploads_keep_the_chain_short_and_the_sequence_number_slow() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_successor_in_the_holders_place_loses_nothing_that_another_node_has() {
     // The store fails, a second node arrives, and the holder is restarted in its place.
     for tenths in [0, 5, 20, 45, 80] {
@@ -216,6 +217,7 @@ async fn a_successor_in_the_holders_place_loses_nothing_that_another_node_has() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn every_node_waits_for_a_slow_store_and_none_for_one_that_is_down() {
     let fleet = setup(&[(1, 0), (1, 1), (1, 2), (1, 3)]).await;
     let reads = |node: &Node| node.consensus().store_status().unwrap().reads;

@@ -46,6 +46,7 @@ async fn leave_all(world: &World, nodes: &[Node]) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn replicas_stay_for_as_long_as_a_successor_receives_the_state() {
     let mut world = World::new(&[1]);
     let (replicas, light) = filled_fleet(&mut world, 2, 100_000).await;
@@ -61,6 +62,7 @@ async fn replicas_stay_for_as_long_as_a_successor_receives_the_state() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_cut_during_the_hand_over_does_not_end_it() {
     for is_leader_cut in [false, true] {
         let mut world = World::new(&[1]);
@@ -83,6 +85,7 @@ async fn a_cut_during_the_hand_over_does_not_end_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn replicas_wait_for_a_new_node_that_has_no_session_yet() {
     let mut world = World::new(&[1]);
     let old = world.fleet(&[1, 2]).await;
@@ -135,6 +138,7 @@ async fn a_state_that_cannot_move_in_time_is_reported_with_the_time_to_allow() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn containers_are_spread_over_the_kernels_that_they_share() {
     let mut world = World::new(&[1]);
     world.copy = CopyMode::Auto;
@@ -169,6 +173,7 @@ async fn a_majority_on_one_machine_is_reported_until_it_is_spread() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_recovery_without_any_copy_brings_back_every_light_node() {
     let mut world = World::new(&[1, 4]);
     let (replicas, light) = filled_fleet(&mut world, 7, 1).await;
@@ -242,6 +247,7 @@ async fn new_nodes_accept_a_light_nodes_proof_that_all_replicas_are_dead() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_light_node_allows_no_empty_start_while_an_observer_is_cut_off() {
     let mut world = World::new(&[1, 2, 3, 4]);
     let (voters, mut nodes) = filled_fleet(&mut world, 1, 1).await;

@@ -196,6 +196,7 @@ fn watch_for_opening(node: &Node) -> tokio::task::JoinHandle<bool> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn the_port_of_a_node_that_yields_to_an_open_cluster_stays_closed() {
     // A merge carries a new password over. An old one that the winner has removed, it does not.
     for winner_changes in [false, true] {

@@ -9,6 +9,7 @@ fn are_voters(nodes: &[Node]) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn nodes_that_drain_vote_only_if_needed_under_every_leader() {
     let mut world = World::new(&[1]);
     let mut old = world.fleet(&[1, 2, 3, 4]).await;

@@ -41,6 +41,7 @@ async fn continues_without(fleet: &Fleet, nodes: &[Node], count: u8) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn one_of_three_continues_only_if_the_url_says_so() {
     for (hosts, continues) in [("game.test", false), ("game.test?trust_dns=true", true)] {
         let mut fleet = Fleet::new(hosts);
@@ -50,6 +51,7 @@ async fn one_of_three_continues_only_if_the_url_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn three_new_containers_replace_three_old_ones() {
     let mut fleet = Fleet::new("game.test");
     let nodes = grow(&mut fleet, 6).await;
@@ -57,6 +59,7 @@ async fn three_new_containers_replace_three_old_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn one_of_two_continues_unless_its_wall_clock_shows_a_suspension() {
     for (gap, continues) in [(0, true), (60, false)] {
         let mut fleet = Fleet::new("game.test");

@@ -140,6 +140,7 @@ async fn the_machine_that_left_first_waits_for_the_one_that_left_last() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_wait_ends_after_keep_state_even_if_the_process_is_restarted() {
     let mut fleet = Fleet::new(&format!("{SEEDS}?keep_state=120s"));
     fleet.run_and_stop().await;

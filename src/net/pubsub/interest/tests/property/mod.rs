@@ -139,6 +139,7 @@ fn limits(prunes: usize, bytes: u64) -> Limits {
 }
 
 #[test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 fn subscriber_gets_every_message_or_a_loss_report() {
     let coverage = run_cases(limits(100, 1_000), true, 2_500);
     let rare =
@@ -149,6 +150,7 @@ fn subscriber_gets_every_message_or_a_loss_report() {
 }
 
 #[test]
+#[ignore = "slow; `.ci/long slow-tests` runs it"]
 fn invariant_holds_with_tiny_tables() {
     for (prunes, bytes) in [(2, 1_000), (100, 4), (1, 2), (0, 0)] {
         let coverage = run_cases(limits(prunes, bytes), true, 300);
