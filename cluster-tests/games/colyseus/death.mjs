@@ -91,9 +91,14 @@ async function stall(backend, sides) {
   const victim = sides[1];
   const living = sides.filter((side) => side !== victim);
   let talkers, held;
+  // A room whose player has just left is still listed for a moment, but will not come back.
+  const playedRooms = async () => {
+    const listed = (await roomsOf(living[0], victim)).map((room) => room.roomId);
+    return talkers.map(({ room }) => room.roomId).filter((roomId) => listed.includes(roomId));
+  };
   await step(`${name}: rooms with players on all processes, the fewest on one`, async () => {
     talkers = await fill(sides, "stall");
-    held = (await roomsOf(living[0], victim)).map((room) => room.roomId).sort();
+    held = await playedRooms();
     // The next room is then to be made on the process that stalls. Its number of rooms is told once a second.
     await until(async () => {
       const counts = await living[0].ask("presence", "hgetall", "roomcount");
@@ -103,7 +108,7 @@ async function stall(backend, sides) {
       if (held.length > 1 && rooms(victim) >= held.length && doomed) {
         await doomed.end();
         talkers.splice(talkers.indexOf(doomed), 1);
-        held = (await roomsOf(living[0], victim)).map((room) => room.roomId).sort();
+        held = await playedRooms();
       }
       return false;
     });
