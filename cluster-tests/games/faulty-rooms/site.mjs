@@ -76,8 +76,8 @@ export class Site {
 
   /** Runs a command of `quorate` beside the game. */
   async command(words, env = {}) {
-    const { code, output } = await runToEnd([process.execPath, COMMAND, ...words], { env: { ...this.#env, ...env } });
-    return { code, text: output };
+    const { code, stdout, stderr } = await runToEnd([process.execPath, COMMAND, ...words], { env: { ...this.#env, ...env } });
+    return { code, text: stdout + stderr };
   }
 
   /** Returns a path that `close` removes. */
