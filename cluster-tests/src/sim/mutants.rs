@@ -287,8 +287,16 @@ fn catch_by_test(copy: &Path, mutant: &str, test: &str) -> Outcome<Option<(Strin
     let run = |active: Option<&str>| -> Outcome<String> {
         let mut cargo = cargo_in(copy, active);
         cargo.stderr(Stdio::inherit());
-        let command =
-            cargo.args(["test", "--locked", "--lib", "--", "--include-ignored", "--exact", test]);
+        let command = cargo.args([
+            "test",
+            "--workspace",
+            "--locked",
+            "--lib",
+            "--",
+            "--include-ignored",
+            "--exact",
+            test,
+        ]);
         Ok(String::from_utf8_lossy(&command.output()?.stdout).into_owned())
     };
     if !run(None)?.contains(&format!("test {test} ... ok")) {
