@@ -41,7 +41,7 @@ async function visit(inspect) {
   assert.equal(player.roomId, owner.roomId);
   const result = await inspect(owner);
   await player.leave();
-  await until(async () => (await owner.ask("call", owner.roomId, "_listing")).clients === 1);
+  await until(async () => (await owner.ask("matchMaker", "remoteRoomCall", owner.roomId, "_listing")).clients === 1);
   return result;
 }
 
@@ -69,7 +69,8 @@ async function rollOut(release) {
     };
     await Promise.all([replace(), play()]);
   }
-  assert.equal(await level(), 4);
+  // Without the limit, a cluster that this release could have created raises its level at once.
+  if (RELEASES[release].config) assert.equal(await level(), 4);
   return `${joins} joins`;
 }
 
