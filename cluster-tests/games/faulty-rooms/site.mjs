@@ -76,7 +76,9 @@ export class Site {
 
   /** Runs a command of `quorate` beside the game. */
   async command(words, env = {}) {
-    const { code, stdout, stderr } = await runToEnd([process.execPath, COMMAND, ...words], { env: { ...this.#env, ...env } });
+    const { code, stdout, stderr } = await runToEnd([process.execPath, COMMAND, ...words], {
+      env: { ...this.#env, ...env },
+    });
     return { code, text: stdout + stderr };
   }
 
