@@ -130,12 +130,7 @@ impl DriverCall {
                 let expected = Row::parse(expected).ok();
                 Value::Boolean(driver.remove_expecting(&room, &process, expected).await?)
             }
-            // Colyseus asks for a cleanup when a process is two seconds late, which a busy one can
-            // be. Skip it for a cluster member, whose rooms are removed anyway if it dies or hangs.
-            Self::Cleanup(process) => {
-                let is_alive = driver.is_other_member(&process).await?;
-                Value::number(if is_alive { 0 } else { driver.cleanup(&process).await? })
-            }
+            Self::Cleanup(process) => Value::number(clean_up(driver, &process).await?),
             Self::Clear => {
                 driver.clear().await?;
                 Value::Null
@@ -172,6 +167,20 @@ fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
 }
 
 /// Joins rows into one JSON array, so that JavaScript parses once. Missing rows become `null`.
+/// Removes the rooms of a process, unless it is a member of the cluster. Returns their number.
+///
+/// Colyseus asks for this when a process is two seconds late, which a busy one can be. The rooms of
+/// a member are removed anyway if it dies or hangs.
+async fn clean_up(driver: &ClusterDriver, process: &str) -> Result<usize, Error> {
+    let of_process = Conditions::none().and("processId", process);
+    // A member is known by its rooms, and has none from the end of its session until it returns. So
+    // only the second check counts, which follows a search that has found one.
+    let must_stay = driver.is_other_member(process).await?
+        || driver.locate(&of_process, &Sort::none()).await?.is_none()
+        || driver.is_other_member(process).await?;
+    if must_stay { Ok(0) } else { driver.cleanup(process).await }
+}
+
 fn json_array<'a>(rows: impl Iterator<Item = Option<&'a Row>>) -> Bytes {
     let mut text = BytesMut::from(&b"["[..]);
     for (at, row) in rows.enumerate() {

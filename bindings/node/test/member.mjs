@@ -63,6 +63,14 @@ const own = {
     while (!existsSync(file));
   },
   cleanup: (processId) => driver.cleanup(processId),
+  /** Cleans up after a process again and again, with several calls in flight, until `counted` ends it. */
+  keepCleaning(processId) {
+    counting = { isOver: false };
+    const clean = async () => {
+      while (!counting.isOver) await driver.cleanup(processId);
+    };
+    counting.end = Promise.all([clean(), clean(), clean()]);
+  },
   /** Answers Colyseus' health checks for a process. */
   async takeCalls(processId) {
     await presence.subscribe(`p:${processId}`, ([, request]) => presence.publish(`ipc:${request}`, [0, true]));

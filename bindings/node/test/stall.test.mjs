@@ -201,6 +201,23 @@ test("a failed health check of Colyseus unlists no room of a living member", asy
   assert.deepEqual(await other.call("rooms"), []);
 });
 
+test("a cleanup that meets the return of a stopped process unlists none of its rooms", async (t) => {
+  // The cleanup runs at a follower, whose reads take long enough for the return to fall between two.
+  const [, other, stopped] = await cluster(t, 3);
+  await stopped.call("takeCalls", "stopped");
+  await stopped.call("persist", { roomId: "room", processId: "stopped" });
+  await stopped.call("bind", "is-back", "yes");
+  for (let round = 0; round < (process.env.QUICK_TESTS ? 2 : 5); round++) {
+    stopped.kill("SIGSTOP");
+    await until("the end of its session", async () => (await other.call("rooms")).length === 0);
+    await other.call("keepCleaning", "stopped");
+    stopped.kill("SIGCONT");
+    await until("its return", () => other.call("node.get", "is-back"));
+    await other.call("counted");
+    assert.deepEqual(await other.call("rooms"), ["room"], `in round ${round}`);
+  }
+});
+
 /** A worker that starts a node, binds a key, and ends in the given way when it is told to. */
 const WORKER = `
   const { parentPort, workerData: { entry, options, way } } = require("node:worker_threads");
