@@ -62,7 +62,8 @@ impl Signals {
         })
     }
 
-    pub(crate) async fn next(&mut self) {
+    #[doc(hidden)]
+    pub async fn next(&mut self) {
         tokio::select! {
             _ = self.ctrl_c.recv() => {}
             _ = self.ctrl_break.recv() => {}
