@@ -17,6 +17,11 @@ use cluster_tests::harness::reply::Reply;
 /// Lower bound on the total number of steps, to catch a script that went missing.
 const STEPS_MIN: usize = 3000;
 
+/// The scripts to run on one target, each with the name of its test.
+type Selected<'a> = Vec<(String, &'a Script)>;
+/// The name of each test, and the number of its steps if it has passed.
+type Outcomes = Vec<(String, Outcome<usize>)>;
+
 /// The test selection from the command line.
 struct TestFilter {
     patterns: Vec<String>,
@@ -55,7 +60,7 @@ struct Report {
 }
 
 impl Report {
-    fn select<'a>(&mut self, target: &str, scripts: &[&'a Script]) -> Vec<(String, &'a Script)> {
+    fn select<'a>(&mut self, target: &str, scripts: &[&'a Script]) -> Selected<'a> {
         let mut selected = Vec::new();
         for script in scripts {
             let name = format!("{target}::{}", script.name);
@@ -106,23 +111,23 @@ fn on_keyspace(report: &mut Report, scripts: &[&Script]) {
     }
 }
 
-async fn on_redis(report: &mut Report, scripts: &[&Script]) {
-    let selected = report.select("redis", scripts);
+async fn on_redis(selected: Selected<'_>) -> Outcomes {
     if selected.is_empty() {
-        return;
+        return Vec::new();
     }
     let Some(program) = redis_server() else {
         println!(
             "left out: {} scripts on the reference, because no redis-server is in the search path",
             selected.len()
         );
-        return;
+        return Vec::new();
     };
     let server = match RedisServer::start(&program).await {
         Ok(server) => server,
-        Err(failure) => return report.add("redis", &Err(failure)),
+        Err(failure) => return vec![("redis".to_owned(), Err(failure))],
     };
     let target = Target { flavour: Flavour::Redis, nodes: vec![server.address], first: 0 };
+    let mut outcomes = Vec::new();
     for (name, script) in selected {
         if let Some(command) = &script.needs {
             match supports_command(server.address, command).await {
@@ -132,13 +137,14 @@ async fn on_redis(report: &mut Report, scripts: &[&Script]) {
                     continue;
                 }
                 Err(failure) => {
-                    report.add(&name, &Err(failure));
+                    outcomes.push((name, Err(failure)));
                     continue;
                 }
             }
         }
-        report.add(&name, &script::run(script, &target).await);
+        outcomes.push((name, script::run(script, &target).await));
     }
+    outcomes
 }
 
 async fn supports_command(address: SocketAddr, command: &str) -> Outcome<bool> {
@@ -147,9 +153,11 @@ async fn supports_command(address: SocketAddr, command: &str) -> Outcome<bool> {
     Ok(rows.iter().all(|row| matches!(row, Reply::Array(_))))
 }
 
-/// Runs the scripts through each of three nodes, on separate clusters. The runs are concurrent
-/// because they mostly wait. In the quick tier, unless tests are named, each node gets a third.
-async fn on_clusters(report: &mut Report, scripts: &[&Script]) {
+/// Runs the scripts on Redis, and through each of three nodes on separate clusters. The runs are
+/// concurrent because they mostly wait. In the quick tier, unless tests are named, each node gets a
+/// third.
+async fn on_servers(report: &mut Report, scripts: &[&Script]) {
+    let redis = report.select("redis", scripts);
     let is_quick = std::env::var_os("QUICK_TESTS").is_some_and(|value| value == "1")
         && report.filter.patterns.is_empty();
     let [one, two, three] = [1, 2, 3].map(|node| {
@@ -157,16 +165,18 @@ async fn on_clusters(report: &mut Report, scripts: &[&Script]) {
         let share: Vec<_> = scripts.iter().copied().skip(skip).step_by(step).collect();
         report.select(&format!("cluster::node{node}"), &share)
     });
-    let all = tokio::join!(through_node(0, one), through_node(1, two), through_node(2, three));
-    for (name, outcome) in all.0.into_iter().chain(all.1).chain(all.2) {
+    let (redis, one, two, three) = tokio::join!(
+        on_redis(redis),
+        through_node(0, one),
+        through_node(1, two),
+        through_node(2, three)
+    );
+    for (name, outcome) in [redis, one, two, three].into_iter().flatten() {
         report.add(&name, &outcome);
     }
 }
 
-async fn through_node(
-    first: usize,
-    selected: Vec<(String, &Script)>,
-) -> Vec<(String, Outcome<usize>)> {
+async fn through_node(first: usize, selected: Selected<'_>) -> Outcomes {
     if selected.is_empty() {
         return Vec::new();
     }
@@ -209,8 +219,7 @@ fn main() -> ExitCode {
     };
     runtime.block_on(async {
         on_keyspace(&mut report, &scripts);
-        on_redis(&mut report, &scripts).await;
-        on_clusters(&mut report, &scripts).await;
+        on_servers(&mut report, &scripts).await;
     });
     report.finish()
 }

@@ -35,7 +35,7 @@ async fn the_driver_on_redis_passes() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_driver_passes_shared_and_cluster_checks() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.write().await;
     let nodes = Nodes::start(3).await?;
     let mut outcomes = vec![("the suite", run_suite(&Backend::cluster(&nodes.nodes)).await)];
     nodes.leave().await;

@@ -15,10 +15,11 @@ mod sim;
 use std::io::Write;
 
 use cluster_tests::harness::failure::{Outcome, ensure};
-use tokio::sync::Mutex;
+use tokio::sync::RwLock;
 
-/// Serializes tests that are sensitive to CPU load or that cause it.
-static CPU_LOCK: Mutex<()> = Mutex::const_new(());
+/// A test that is sensitive to CPU load, or that causes much of it, holds this lock for writing.
+/// Lighter tests hold it for reading, so they run beside each other, but not beside such a test.
+static CPU_LOCK: RwLock<()> = RwLock::const_new(());
 
 /// Reports a skipped check. Writes to stderr directly, since the test runner captures `eprintln!`.
 fn left_out(text: &str) {

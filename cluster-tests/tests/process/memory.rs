@@ -77,7 +77,7 @@ async fn start_limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
 
 /// Fills three nodes, restarts them, and adds a fourth.
 async fn fill_and_restart(is_durable: bool) -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.write().await;
     let mut cluster = start_limited(3, is_durable).await?;
     cluster.settle(3, FORM_DEADLINE).await?;
     let mut client = cluster.node(1)?.client().await?;
@@ -122,7 +122,7 @@ async fn full_nodes_with_data_folders_survive_restart_and_take_in_a_new_node() -
 #[tokio::test]
 async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outcome {
     const LIMIT: u64 = 1 << 20;
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = start_limited(1, false).await?;
     let node = cluster.node(1)?;
     let mut client = node.client().await?;
@@ -167,7 +167,7 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
 #[tokio::test]
 async fn idle_connections_free_their_buffers() -> Outcome {
     const CONNECTIONS: u64 = 100;
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start(1).await?;
     let node = cluster.node(1)?;
     let (before, value) = (node.process.resident()?, vec![b'x'; 2 << 20]);

@@ -20,7 +20,7 @@ async fn run_suite(fixture: &Backend) -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_presence_of_one_process_passes() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let presence: Arc<dyn Presence> = Arc::new(LocalPresence::default());
     let fixture = Backend::new("local", vec![presence])?;
     run_suite(&fixture).await?;
@@ -29,7 +29,7 @@ async fn the_presence_of_one_process_passes() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_presence_passes_shared_and_cluster_checks() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.write().await;
     let nodes = Nodes::start(3).await?;
     let fixture = Backend::new("cluster", nodes.presences())?;
     run_suite(&fixture).await?;
@@ -49,7 +49,7 @@ async fn the_presence_on_redis_and_on_a_redis_cluster_passes() -> Outcome {
         left_out("the presence on Redis, because no redis-server is in the search path");
         return Ok(());
     };
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.write().await;
     let server = RedisServer::start(&program).await?;
     let fixture = Backend::new("redis", redis::presences(&redis::config_for(server.address), 3)?)?;
     run_suite(&fixture).await?;
@@ -67,7 +67,7 @@ async fn the_presence_on_redis_and_on_a_redis_cluster_passes() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn the_presence_for_redis_passes_at_the_ports_of_three_nodes() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.write().await;
     let cluster = Cluster::start(3).await?;
     let mut presences = Vec::new();
     for address in cluster.resp() {

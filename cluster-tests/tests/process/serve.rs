@@ -53,7 +53,7 @@ fn ok() -> Reply {
 
 #[tokio::test]
 async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let mut cluster = Cluster::start(1).await?;
     let node = cluster.node_mut(1)?;
     assert_eq!(node.client().await?.ask("SET k v").await?, ok());
@@ -73,7 +73,7 @@ async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
 
 #[tokio::test]
 async fn three_nodes_know_each_other_and_share_one_state() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start(3).await?;
     let [one, two, three] = [cluster.node(1)?, cluster.node(2)?, cluster.node(3)?];
     assert_eq!(one.client().await?.ask("SET k v").await?, ok());
@@ -184,7 +184,7 @@ async fn clients_beyond_the_open_file_limit_get_an_error() -> Outcome {
     if lacks_unix("the limit on open files") {
         return Ok(());
     }
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start_with(1, |_, options, _| {
         options.files_max = Some(200);
         Ok(())
@@ -211,7 +211,7 @@ async fn clients_beyond_the_open_file_limit_get_an_error() -> Outcome {
 
 #[tokio::test]
 async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start(3).await?;
     let folder = TempDir::new()?;
     let secret_file = folder.path().join("other");
@@ -283,7 +283,7 @@ async fn send_raw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> 
 
 #[tokio::test]
 async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start(1).await?;
     let node = cluster.node(1)?;
     let before = resident(node)?;
@@ -307,7 +307,7 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
 
 #[tokio::test]
 async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start(1).await?;
     let node = cluster.node(1)?;
     let before = resident(node)?;
@@ -340,7 +340,7 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
 
 #[tokio::test]
 async fn oversized_bulk_error_states_the_limit() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start(1).await?;
     let mut client = cluster.node(1)?.client().await?;
     let header = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${}\r\n", BULK_MAX + 1);
@@ -361,7 +361,7 @@ async fn oversized_bulk_error_states_the_limit() -> Outcome {
 
 #[tokio::test]
 async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let cluster = Cluster::start(3).await?;
     let victim = cluster.node(cluster.leader().await?)?;
     let before = resident(victim)?;
@@ -398,7 +398,7 @@ async fn paused_follower_catches_up_after_resuming() -> Outcome {
     if lacks_unix("SIGSTOP") {
         return Ok(());
     }
-    let _guard = CPU_LOCK.lock().await;
+    let _guard = CPU_LOCK.read().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     let follower = leader % 3 + 1;

@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 
 fn sim(arguments: &[&str]) -> Output {
-    let _guard = crate::CPU_LOCK.blocking_lock();
+    let _guard = crate::CPU_LOCK.blocking_write();
     let mut command = Command::new(env!("CARGO_BIN_EXE_cluster-tests"));
     command.arg("sim").args(arguments).output().expect("the program runs")
 }
