@@ -2,6 +2,14 @@
 // played with and without `holdOutput`.
 //
 //   node crashes.cjs 0.17|0.18 FIRST[..LAST] [--only held|unheld] [--logs]
+//
+// A seed draws the rules of the game and its faults, which also include the death of a forwarding process. Real clients
+// play it in one process. Time, the network, commits and uploads are simulated, and a quarter of the seeds make saves
+// and frames as slow as on an overloaded machine.
+//
+// To repeat a failure, play the same range of seeds, because the phase of the timers carries over from seed to seed.
+// `.ci/long parity` plays 1,000 seeds on each version of Colyseus. `crash-scenes.cjs` tests the limits, and servers
+// without support for reliable clients.
 "use strict";
 
 const { join } = require("node:path");

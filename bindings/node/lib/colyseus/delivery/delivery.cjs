@@ -1,8 +1,32 @@
-// Ties a room's inputs and outputs to its saves, for reliable clients and for `holdOutput`. A running room calls
-// only this file. docs/internals/reliable-delivery.md has the design.
+// Ties a room's inputs and outputs to its saves, for reliable clients and for `holdOutput`. A running room calls only
+// this file.
 //
-// Invariant: until a type of room has that option or meets such a client, its sockets and the times of its saves are
-// left alone.
+// A crash sets a room back to its last save, which loses the later inputs and undoes messages that players have seen.
+// There are two remedies. A *reliable* client (`bindings/node/client.js`) keeps its inputs until they are saved, and
+// sends them again after a crash. With `holdOutput`, the room sends nothing that a crash could undo.
+//
+// A save is *committed* when the cluster has it, and *safe* when it would survive the loss of this machine. In a fleet
+// those are the same. With one machine and a store, an upload lies between them.
+//
+// Holding output is the simplest way to keep both sides in step, but it is not the default. With one container, each
+// message would wait either for the regular upload, which is about half a second, or for an upload of its own, which is
+// billed. Without a reliable client, a lost input could also still hang the match. So by default the clients serve as
+// the log, and the room plays their inputs again. The price is that a turn-based game has to turn on both remedies.
+//
+// The files of this folder keep these rules:
+//
+// - A save counts exactly the inputs whose effects it holds. An input is numbered at its socket (`connection.cjs`), and
+//   counted as handled when it leaves the room's inbox (`ledger.cjs`).
+// - A save falls between the room's async calls, unless one of them asks for it (`pending-calls.cjs`).
+// - A client forgets an input only when its save is safe (`durability.cjs`).
+// - A message stays with its seat, and in the saves, until the player confirms it (`ledger.cjs`).
+// - A repeated input is handled after the inputs whose effects its player had seen (`replay.cjs`).
+// - With `holdOutput`, a frame leaves only when a later save is safe, or after a warning (`held-output.cjs`).
+//
+// `frames.cjs` specifies the protocol, and `bindings/node/test/parity/crashes.cjs` tests it.
+//
+// Invariant: until a type of room has `holdOutput` or meets a reliable client, its sockets and the times of its saves
+// are left alone.
 "use strict";
 
 const { randomInt } = require("node:crypto");
@@ -380,6 +404,8 @@ class Delivery {
   restore({ delivery, isPlanned }, idleMs) {
     const players = [...this.seats.all.keys()];
     const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? {};
+    // A save without `delivery` comes from a release that counts no inputs. The room then tells its clients not to
+    // repeat what they have sent.
     this.#uncounted = new Map(delivery ? uncounted : players.map((sessionId) => [sessionId, this.#copy]));
     this.#setBack = new Set(isPlanned ? setBack : players);
     this.ledgers = new Map(ledgers.map(([sessionId, saved]) => [sessionId, new Ledger(saved, true)]));

@@ -1,6 +1,13 @@
 // Finds out when a committed save would survive the loss of this machine. In a fleet it does so at once. With one machine
 // and a store, that takes an upload, which costs money.
 //
+// To let clients forget their inputs, a process asks for at most one upload every 10 s. A seat and its token cannot be
+// repeated like an input, so a join waits for an upload. Joins share those uploads, of which there is at most one a
+// second.
+//
+// `node.durable()` gives up after 5 s even if no request to the store has failed. This file goes on waiting in that
+// case, through `await_slow_upload` in `src/cluster/durability.rs` of the workspace.
+//
 // Invariant: only the node decides whether the store is down or merely slow.
 "use strict";
 

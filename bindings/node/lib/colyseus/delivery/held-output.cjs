@@ -1,6 +1,16 @@
 // The option `holdOutput`: keeps what a room sends until a save covers it. The wait is in the players' sockets, where it
 // looks like network latency to the game.
 //
+// The frames of all players wait in one queue for the room. The room sends its patch just before each save, so that the
+// messages and the patch of one input share a save. Output of a room that has not changed needs no save.
+//
+// What happens to the held frames depends on how the room leaves this process:
+//
+// - In a planned move, they are sent once the frozen room is saved.
+// - If the process is cut off, they are dropped with the connections. Their messages are kept for the players' return.
+// - At the end of the match, they are sent once the deletion of the save is safe.
+// - If another process has taken the room, they are dropped, and a held close makes its player reconnect.
+//
 // Invariant: messages, patches and closes leave in order, and only when no crash can undo them, or after a warning.
 "use strict";
 

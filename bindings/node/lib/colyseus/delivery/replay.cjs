@@ -1,8 +1,18 @@
-// Decides when a restored room handles the inputs that its players repeat. A game ignores a move that comes out of turn, so
-// each must wait until the room is back where the player saw it. Each frame to a reliable client has the room's time, and
-// each repeated input has the time of the last frame before it.
+// Decides when a restored room handles the inputs that its players repeat. A game ignores a move that comes out of
+// turn, so each must wait until the room is back where the player saw it. Each frame to a reliable client has the
+// room's time, and each repeated input has the time of the last frame before it.
 //
-// Invariant: whatever a client claims, inputs wait only once after a restore, for `GRACE_MS` and `REPLAY_MAX_MS` at most.
+// A restored room stays paused for up to 8 s (`GRACE_MS`) until a reliable player is back. From the first input whose
+// time is ahead of the save, it waits up to 8 s for the other players. It then sorts the inputs by their times, and
+// lets each wait until the room's timers and async calls have got as far again. That takes at most 10 s in all.
+//
+// The replay can differ from the first play, because of random numbers, a database, or the lost inputs of clients that
+// are not reliable. The client then delivers the new messages, so that the player can answer them. If only the state
+// differs, the client has to infer whether the room has ignored its answer, and it prefers a second prompt to a match
+// that hangs. Only `holdOutput` is exact.
+//
+// Invariant: whatever a client claims, inputs wait only once after a restore, for `GRACE_MS` and `REPLAY_MAX_MS` at
+// most.
 "use strict";
 
 const { outside, scopes } = require("../tasks/scopes.cjs");
