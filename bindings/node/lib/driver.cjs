@@ -153,7 +153,10 @@ class ClusterDriver {
     return Object.assign(found, { sort: (wanted) => ((sort = wanted), found) });
   }
 
-  /** A search that needs the count of clients makes all processes write each change of it, for a while. */
+  /**
+   * A search that needs the count of clients makes all processes write each change of it, for a while. Colyseus' own
+   * searches for a seat usually do not need it, and are recognized by the call stack.
+   */
   async search(conditions, sort, needsCount = true) {
     if (conditions.roomId !== undefined) {
       if (!needsCount) return watchCount(this, (await this.locateByIds([conditions.roomId])).get(conditions.roomId));

@@ -2,6 +2,11 @@
 //!
 //! The constructor only checks the options. They are read again here, because a game often loads
 //! its `.env` file just after it has created the node. Invariant: a node begins at most once.
+//!
+//! JavaScript passes the entries of `process.env`, because on Bun and in workers that is not the
+//! environment of the process, and writing to the real environment would be unsafe. The price is
+//! that a node starts a tick after its constructor, and that code outside a node's start sees the
+//! variables of the newest node.
 
 use std::sync::Arc;
 

@@ -3,6 +3,13 @@
 //! Also waits for a starting node. Queued writes are batched into one log entry, and several such
 //! batches can be in flight.
 //!
+//! A cheap read between two writes joins their batch, and goes through the log with them.
+//!
+//! A retry could overtake a later batch. So after a failure the queue starts no more batches, and
+//! the node drops those that it has not sent. The failed batches are then retried together, each
+//! within its own time limit. A call that a later write may have passed keeps its error.
+//! `src/api/presence/pipeline.rs` and `src/api/presence/retry.rs` of the workspace implement this.
+//!
 //! Invariants: a read sees every earlier write of the queue and no later one; writes take effect in
 //! order; driver calls begin in order, and the driver keeps that order; a message leaves after
 //! earlier writes, unless they take longer than [`MESSAGE_WAIT`] or are marked as background writes.

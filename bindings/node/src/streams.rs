@@ -3,6 +3,11 @@
 //! JavaScript reads and writes on its own thread. A stream that is joined to a TCP socket bypasses
 //! JavaScript. Invariant: bytes are read only on demand, so a slow reader slows the writer on the
 //! other node.
+//!
+//! The addon copies the bytes of a forwarded player in this way, because that is expensive on
+//! JavaScript's thread. JavaScript still copies for TLS, for a socket with a timeout, and on
+//! Windows. The price is a second file descriptor and the use of the socket's private `_handle`.
+//! The socket's `bytesRead` and `bytesWritten` also stop counting.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -5,6 +5,11 @@
 //! `cluster.session_timeout`, which is only reported. It is *hung* after `hangTimeoutMs`, which
 //! `Node::stall_program` handles.
 //!
+//! A hung program loses its bound state and its claims, and its node opens a new session. Without a
+//! session, the node could neither serve nor report the trouble. The price is a regular wake-up for
+//! the checks, and the error `UNKNOWN` for writes that are under way. An endless loop that keeps
+//! making calls counts as running.
+//!
 //! Invariants: no ordered call is in flight when a stall begins, and the first call after it waits
 //! until bound state is restored. Waiting for a processor is not a hang: on a busy machine, each
 //! process would otherwise pass its rooms to others that are just as slow.

@@ -3,6 +3,10 @@
 // A process opens a *sign*: a TCP port at which its node's thread answers with one word (see `src/life_sign.rs`). The
 // kernel accepts connections even while the process is stopped, and refuses them once it has died.
 //
+// The sign uses TCP because over UDP a stopped process looks like a dead machine. It delays only the restore of rooms
+// and the answers of Socket.IO, so the cluster's sessions keep their meaning. The price is one more open port, and up
+// to 250 ms more before the rooms of a dead machine are restored.
+//
 // Invariant: a sign only ever makes a caller wait longer. Where none can be read, the process counts as dead.
 "use strict";
 

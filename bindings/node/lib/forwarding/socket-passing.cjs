@@ -8,6 +8,11 @@
 // The forwarder keeps an idle copy of the socket, and the stream. So it can still disconnect the player from an owner that
 // stays frozen, and hold the socket open after the owner's death. Its own end does not affect the player.
 //
+// The socket travels over a Unix socket with an abstract name (`src/passing.rs`). Such a name reaches only the same
+// network namespace, so no player's socket depends on the network of another container. The price of passing is an idle
+// descriptor and an idle byte stream for each player, and a join fails if the owner dies between getting the socket and
+// answering.
+//
 // Invariant: at most one process reads and writes a socket. The forwarder stops before it sends it, and never resumes.
 "use strict";
 

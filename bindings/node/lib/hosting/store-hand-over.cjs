@@ -1,5 +1,6 @@
-// The program's part in a hand-over through the store (`docs/internals/hosts.md`). A process is *aside* from when its node
-// announces that the lease goes to an unreachable successor, until the node serves again.
+// The program's part in a hand-over through the store, which `src/cluster/store/hand_over.rs` of the workspace
+// specifies. A process is *aside* from when its node announces that the lease goes to an unreachable successor, until
+// the node serves again.
 //
 // Invariant: the node hears that the program is ready only for the hand-over that is still under way.
 "use strict";

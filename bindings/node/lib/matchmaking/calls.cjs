@@ -10,6 +10,10 @@
 // processes that publish nothing else, and a process closes the links with such calls before it publishes. The steps of
 // joins need no order with messages.
 //
+// Links (`links.cjs`) spare a call the subscription for its reply, and the detour through the gateways of light nodes.
+// The price is a byte stream for each pair of processes, so a fleet of more than 32 nodes has none. Other subscribers
+// of a room's channel also miss these calls.
+//
 // Invariants: a call runs at most once. A frame leaves after the earlier writes and subscriptions of its presence.
 "use strict";
 

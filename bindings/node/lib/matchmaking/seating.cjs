@@ -1,14 +1,58 @@
 // Finds the room for `join` and `joinOrCreate` in fewer steps than Colyseus would take.
 //
-// Colyseus searches with a linearizable read. If it finds no room, it takes a lock, searches again, reads the processes'
-// counts, creates a room and releases the lock. If a room refuses the seat, it sleeps for up to 800 ms and starts over.
+// Colyseus awaits each of its steps before the next, and with Redis each is a round trip. It searches with a
+// linearizable read, and calls the room to reserve the seat. If it finds no room, it takes a lock, searches again,
+// reads the processes' counts, creates a room and releases the lock. If a room refuses the seat, it sleeps for up to
+// 800 ms and starts over.
 //
-// Here the room's own process checks each seat against the search's conditions, so the search may use a copy that is out
-// of date. The first search of `joinOrCreate` also takes the lock and creates the room, so Colyseus always finds one.
-// After a refusal, the reply to Colyseus is a promise of a seat in the next room.
+// Here the room's own process checks each seat against the search's conditions, so the search may use a copy that is
+// out of date. At worst the room refuses, and the reply to Colyseus is a promise of a seat in the next room. The first
+// search of `joinOrCreate` also takes the lock and creates the room, so Colyseus always finds one and never reaches its
+// own lock.
 //
-// Invariants: a room from a copy is tried only if its process checks the seat. Only a current read shows that there is no
-// room.
+// Keeping the listings in one process would be cheaper still, but they would no longer be in the log or at the Redis
+// port. The price of this design is that the driver must recognize a join by the source text of Colyseus
+// (`internals/colyseus/joins.cjs`).
+//
+// # The steps
+//
+// Suppose that a player asks process A, and the room is in process B.
+//
+// - For a join, A searches its own copy and calls the room. That is one round trip. The join and its leave need no log
+//   entry, or two while something reads `clients` (see `src/node/deferred` of the workspace).
+// - For a creation, A takes the lock and searches. It calls B, which lists the room and releases the lock. A then calls
+//   the room. That is four round trips, or two if B is A, and three log entries including the leave.
+//
+// A light node has no copy, so its search takes a round trip to its gateway. It skips that if its last search has found
+// a room with at least 16 free seats.
+//
+// A copy can show that a room exists, but never that there is none. So a process makes a linearizable search before it
+// creates a room, or tells a player that there is no room. Searches with `sortBy` are linearizable too, and so are the
+// game's own calls of `matchMaker.query` and `findOneRoomAvailable`.
+//
+// The lock is Colyseus' own counter in the hash `ch:<room name>`, and `src/node/matchmaking.rs` of the workspace takes
+// it. It only avoids needless rooms. As in Colyseus it expires after a second, so a holder that dies delays the players
+// of its filter by that much. `room-queue.cjs` lets joins share a search, and `new-rooms.cjs` releases the lock.
+//
+// # Where Colyseus' own steps remain
+//
+// - The game has a movable room. A room's next process must get the calls that the last one has missed, so all calls
+//   are published.
+// - Colyseus is 0.15, an early 0.16, or inside a bundle. The driver then cannot tell which method makes a search, or
+//   the lock differs. Calls still use links (`calls.cjs`).
+// - The fleet has more than 32 nodes, and therefore no links. Calls are published, and searches are linearizable. A new
+//   room still takes the shorter steps.
+// - The room is in a process of quorate 0.7.0, or in one that uses the Redis port. That process checks no seat, so the
+//   search is linearizable.
+// - A filter value or a sort order can be compared only in JavaScript, so the replica cannot choose the room.
+// - A function around `findOne` awaits the listing. It may read the count of clients, or reject the room.
+// - The cluster is halted, a process does not answer (`unresponsive.cjs`), or the node's gateway is too old.
+//
+// With Colyseus' own steps, a join takes two round trips and a creation eight, and each takes one more while something
+// reads `clients`. Messages wait for the earlier writes of their presence, including the unlock that ends a creation.
+//
+// Invariants: a room from a copy is tried only if its process checks the seat. Only a current read shows that there is
+// no room.
 "use strict";
 
 const { performance } = require("node:perf_hooks");

@@ -1,6 +1,9 @@
 // Hands a fleet's nodes over when the process ends without a leave: by `process.exit`, an uncaught exception, or a
 // signal that the program does not handle. Other machines could not tell such an end from a network failure.
 //
+// A node has its own thread, so it can leave as usual while the main thread blocks for up to 2 s. If that time runs
+// out, the other nodes see the exit as a kill.
+//
 // Invariant: the process ends with the same code or signal as it would otherwise.
 "use strict";
 

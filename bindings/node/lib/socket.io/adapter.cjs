@@ -3,6 +3,10 @@
 // The base class, `ClusterAdapter`, handles messages from other servers. This class builds outgoing messages and
 // chooses their pub/sub channels, and `fleet.cjs` sends them.
 //
+// The base class is not used for sending, because it waits for every server and delivers to the local sockets last. The
+// price is that this package wraps internals of Socket.IO (`internals/socket.io/check.cjs`), so the tests run its
+// oldest and its newest supported version.
+//
 // Invariants: every operation is applied to the local sockets before it returns. This server subscribes to the channel
 // of every room that has a local member.
 "use strict";

@@ -1,5 +1,22 @@
 // Catches the room whose code hangs, crashes, ends the process or fills its memory, while the process can still say so.
-// This is the half on the game's thread. `monitor-thread.cjs` runs when this one cannot, and does the writing.
+// This is the half on the game's thread. `monitor-thread.cjs` runs when this one cannot, and does the writing. In the
+// next process, `verdict.cjs` judges the evidence, and `suspect.cjs` follows the room through its restore.
+//
+// `tasks/running.cjs` writes the number of the running room to a `SharedArrayBuffer`. Tasks, hooks and methods do that
+// as they enter a room. An async hook does it for callbacks that inherit a room's context, such as the code after an
+// `await`. Libraries inherit that context too, so such code counts only if its stack begins in the game.
+//
+// The *monitor* is a worker thread that reads this record ten times a second. It borrows the process' node from the
+// addon (`src/lending.rs`), so it can write to the cluster while the game's thread hangs. It gets a stack by
+// interrupting that thread through the inspector. The addon's watchdog (`src/watchdog.rs`) still decides what a hang
+// is, and lets the monitor act before the process loses its claims. `src/crash.rs` gives the monitor time to report a
+// crash in native code, and `heap-owners.cjs` finds a slow leak.
+//
+// A process that hangs in a room is ended, and not resumed. V8 can terminate the running code, but that skips the
+// `finally` blocks of Node.js and Colyseus, and drops the pending microtasks of other rooms.
+//
+// In a loop on a busy virtual machine with Node.js 22, the record cost 0.2 µs for a call and 0.7 µs for an `await`. The
+// monitor's thread took about 13 MiB, and 0.3% of a core when idle.
 //
 // Invariant: code that has only inherited a room's async context, such as a library's timer, is not held against it.
 "use strict";

@@ -1,5 +1,14 @@
 // What the cluster stores about a faulty room. Both threads use this.
 //
+//   key                          value                                                kept for
+//   colyseus:set-aside           a hash from room id to the text in the status        24 hours for each field
+//   colyseus:set-aside:save:ID   the room's save                                      24 hours
+//   colyseus:set-aside:fault:ID  the `Fault` (cause, stack and message) as JSON       24 hours
+//   colyseus:accused:ID          the same JSON, with the accusing node                an hour
+//   colyseus:explained:NODE      the accused room, which clears the node's others     an hour
+//   colyseus:suspect:ID          the `Suspicion` (stage, counts of ends, and whether  until the room is cleared,
+//                                it was accused) as JSON; see `suspect.cjs`           and at most an hour
+//
 // Invariant: a room's save is copied before its claim gives it up.
 "use strict";
 

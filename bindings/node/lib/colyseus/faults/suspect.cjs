@@ -1,9 +1,11 @@
-// Follows one room through its restore after a crash, which it may have caused. It reads the evidence for `verdict.cjs`,
-// and keeps in the cluster whether the room's code is running, as evidence for the next crash.
+// Follows one room through its restore after a crash, which it may have caused. It reads the evidence for
+// `verdict.cjs`, and keeps in the cluster whether the room's code is running, as evidence for the next crash.
 //
-// A room on trial waits for a random time before it is restored, and again before it plays. A process that ends
-// meanwhile is no strike against it, and one probation that it outlives clears it. So kills from outside, and the faults
-// of other rooms, rarely end it.
+// After two ends during its probation, a room is *on trial*. It then waits for a random time before it is restored, and
+// again before it plays. A process that ends meanwhile is no strike against it, and one probation that it outlives
+// clears it. So kills from outside, and the faults of other rooms, rarely end it. Its output is held back during that
+// probation, so that nothing outside can react to it. The leave of a player who has not come back also waits until the
+// room plays, because that hook could be the fatal call.
 //
 // Invariant: the record would survive the machine before the room's code runs, unless the store is slow or down.
 "use strict";

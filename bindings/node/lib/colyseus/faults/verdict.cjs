@@ -2,6 +2,19 @@
 //
 // A room is blamed only for what its process has seen it do. A process can also end unobserved, as when the kernel kills
 // it for its memory. A room that keeps causing that would keep the game down, so its restores have a limit.
+//
+// The first of these three kinds of evidence that exists decides whether the room is set aside:
+//
+// 1. A *note* in place of the save in the room's claim. A process writes it when it knows that the room ends it, after
+//    it has copied the save (`set-aside.cjs`). The room is set aside at once, because no release restores a note.
+// 2. An *accusation*. A process writes it before a likely end, as when its memory fills up, and withdraws it when the
+//    danger has passed. It sets the room aside at once if one call has taken two thirds of the heap, or has hung in a
+//    process that is set not to exit then. Any other accusation has `needsRepeat`, and counts only the second time. An
+//    accusation also clears the other rooms of its process.
+// 3. The room's *stage*, which `suspect.cjs` writes to the cluster and its store before the room's code runs. It blames
+//    no room, and only limits the restarts. A room's *probation* lasts from its restore until its players are back and
+//    it has played past the moment of the last end. The room is set aside after four ends during a probation, or after
+//    six ends before it has passed one.
 "use strict";
 
 /** After this many unexplained ends during its probation, a room is on trial. See `suspect.cjs`. */
