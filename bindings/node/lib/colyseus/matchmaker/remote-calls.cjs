@@ -1,6 +1,11 @@
 // Intercepts calls to one room from `remoteRoomCall` and the matchmaker. While the room is frozen for a move, calls are
 // queued. They then go to the new owner, or run here if the move failed.
 //
+// A call to a movable room is published, and not routed by the room's listing. While the room changes its owner, two
+// nodes can be subscribed, and the caller's copy of the listing names only one. The other would miss calls without any
+// report. The price is that most calls reach every replica, because most rooms end before the replicas have pruned
+// their channel.
+//
 // Invariant: a call that both the old and the new owner receive runs only once.
 "use strict";
 

@@ -1,5 +1,24 @@
-// The receiving side of a room move: builds a copy of the room in the steps `create`, `restore`, `open` and `finish`.
-// `departure.cjs` drives them in a planned move, and `vacant-rooms.cjs` for a room that has lost its owner.
+// The receiving side of a room move: builds a copy of the room in four steps. `departure.cjs` drives them in a planned
+// move, and `vacant-rooms.cjs` for a room that has lost its owner.
+//
+// 1. `create` runs the room's constructor and `onCreate`, which does not see the old copy's listing. The copy is then
+//    paused, before Colyseus lists it.
+// 2. `restore` writes the saved objects over those that `onCreate` has made (`graph/serialize/reader.cjs`). It pairs
+//    the tasks of `onCreate` with the saved ones, so that no timer restarts or fires twice (`initial-tasks.cjs`).
+// 3. `open` needs the room's claim. It replaces the room's listing, and admits players and calls.
+// 4. `finish` resumes the room when its players are back, or after 1 s. The room first handles the messages that the
+//    old owner has received after the save.
+//
+// The receiving process decides whether a save fits its release of the game, by four checks:
+//
+// - The release line of Colyseus, the room's name and its `version` must be the same (`room-types.cjs`). Otherwise this
+//   process does not take the room.
+// - It must be possible to pair the classes and fields of the two schemas (`evolution.cjs`). Otherwise the room needs
+//   `migrate`, or stays where it is.
+// - Each saved class, function and constant must have exactly one counterpart (`graph/analyze/identity.cjs`). Otherwise
+//   the room needs `migrate`, or stays where it is.
+// - The new code must use this room's data as the old code did (`graph/compatibility/fit.cjs`). Otherwise the room
+//   needs `migrate`.
 //
 // Invariant: before `open`, no player or call can reach the copy, and `close` discards it without running the game's
 // hooks.

@@ -1,10 +1,22 @@
-// One attempt to hand a room to its next owner.
+// One attempt to hand a room to its next owner, the *successor*. `drain.cjs` repeats it until the deadline of the
+// shutdown, and `arrival.cjs` is the successor's side.
 //
-//   the room plays      the successor runs `onCreate`
-//   the room is paused  the successor restores the last save; the claim passes; the successor lists the room
-//   players reconnect   the successor gets the messages that came since the save
+// 1. The owner waits for joins, leaves and async calls, and until each client would reconnect if it were disconnected.
+// 2. The successor runs `onCreate`, while the room still plays. After a failure up to here, the room simply plays on.
+// 3. The owner pauses the room, sends its last patch and saves it. The successor restores that save. After a failure,
+//    the room resumes here.
+// 4. The owner releases the claim with that save. The successor takes the claim, compares the save in it with the one
+//    that it has restored, and opens the room. After a failure, the owner takes the claim again, and resumes the room
+//    if the save is unchanged.
+// 5. The owner closes the sockets with a code that makes clients reconnect, and passes on the messages that came since
+//    the save. If that fails, the successor's copy resumes without those messages.
 //
-// Invariant: no player is disconnected before the successor has the whole room. After any earlier failure, the room goes on here.
+// Meanwhile, `router.cjs` holds new connections to the room, and the files in `colyseus/matchmaker` hold searches and
+// calls. If no successor is in reach, `release` stores the buffered messages in the save and releases the claim. A
+// later process then finds the room vacant.
+//
+// Invariant: no player is disconnected before the successor has the whole room. After any earlier failure, the room
+// goes on here.
 "use strict";
 
 const { Arrival, Busy } = require("./arrival.cjs");

@@ -1,5 +1,8 @@
 // The option `holdSeats`: keeps the seat of a player whose connection breaks, in a game that does not do so itself.
 //
+// Whether a game keeps seats itself is read from its source, because `onLeave` cannot be called just to see what it
+// does. So a game that calls `allowReconnection` for some players gets no held seats for the others.
+//
 // Invariants: until the game is told, the player stays in `room.clients`. A held seat keeps nobody out of its room.
 "use strict";
 

@@ -3,6 +3,11 @@
 // A sign is needed when its process has dropped out of the process table, or when that table cannot be read. So each
 // process reads the table once, and tells the others to read its row.
 //
+// A stalled process keeps its rooms for its `hangTimeoutMs`, which is 45 s by default, because a restore would undo
+// play that a game with Redis would keep. Socket.IO's clients give up at that time, and proxies soon after. The price
+// is that the rooms of a process in an endless loop are rescued that late. If the loop is in a movable room, the
+// process then ends (see `faults/monitor.cjs`).
+//
 // Invariant: a process that has lost its session is forgotten once it is dead, or after its limit for a hang.
 "use strict";
 

@@ -3,6 +3,16 @@
 // Every process is notified of such a room. To avoid a stampede, each waits according to its position in a per-room
 // order, the line (see `takeover-order.cjs`). All wait for an owner that is only stalled, because its copy is newer than the save.
 //
+// The cluster releases the claims of a process when its session ends. The process whose turn has come claims the room,
+// and runs the steps of `arrival.cjs`. A restore after a crash differs from a planned move in these ways:
+//
+// - Clients may have seen schema ids from after the save, so the restore skips a million ids.
+// - The new owner saves before it admits a player. That records the new ids, and shows a former owner that the match
+//   has gone on (see `ownership.cjs`).
+// - The save counts the restores that have failed with an error. After five in a row, the room is given up.
+// - A room that has caused the crash is set aside instead of being restored (see `faults/verdict.cjs`).
+// - Inputs and messages that were under way are lost, unless `delivery/delivery.cjs` keeps them.
+//
 // Invariants: a room is restored completely, or it is set aside or given up with a warning. A process far back in the
 // line does not query the room before its turn.
 "use strict";

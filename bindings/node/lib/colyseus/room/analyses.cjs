@@ -4,6 +4,9 @@
 // store's lease. A game may still set module variables right after `listen`, so the indexes are checked again before
 // the first room, and built anew from the remembered results if anything has changed.
 //
+// The analysis runs inside `listen`, because the game may set its module variables until then. The price is that the
+// port opens later.
+//
 // Invariant: room types that reach the same code and data share one analysis.
 "use strict";
 

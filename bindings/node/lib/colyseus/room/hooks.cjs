@@ -2,6 +2,17 @@
 // properties of the room, so they also cover hooks from subclasses and class fields. `leaves.cjs` wraps `onDrop` and
 // `onLeave`.
 //
+// A movable room waits for the cluster at the player's socket, and never inside a hook, because games rely on the steps
+// that Colyseus takes together. The price is that `disconnect()` and `kickClient()` call `onLeave` without proof that
+// this process still owns the room, unless the process has stalled, is halted or has lost its claim.
+//
+// Each visit of a player saves the room three times. The save before the seat is confirmed lets the reservation survive
+// a crash. The save before the player gets its reconnection token does the same for the token. The save after the leave
+// keeps `onLeave` from running again. Each protects something that a player or the game has been told, so they cannot
+// share a log entry, and a short visit costs several times as much as with Redis. The room's claim takes one more
+// entry. The room's first save shares the entry that inserts its listing, and the end of its claim shares the entry
+// that removes the listing.
+//
 // Invariant: a wrapper puts no wait between two steps that Colyseus takes together.
 "use strict";
 

@@ -1,5 +1,13 @@
 // Where one copy of a movable room is in its life, and how far a move of it has got. `match.cjs` and `departure.cjs` take
 // the steps. The room's other parts read this state to decide whether they may act.
+//
+//   creating ───┐             ┌──> over    the match has ended
+//               ├──> playing ─┤
+//   restoring ──┘             └──> moved   this copy was handed over or discarded
+//
+// A copy that fails to restore is discarded without playing. Within `playing`, a room may be *paused*: its timers stand
+// still, and messages wait in its inbox. From the last save of a move until that move succeeds or fails, it is also
+// *frozen*. If outside code calls a frozen room, the save may be outdated, so the attempt fails.
 "use strict";
 
 class RoomStatus {

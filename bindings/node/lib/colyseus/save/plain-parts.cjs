@@ -1,6 +1,11 @@
 // Prepares the parts of a save that are outside its object graph: options, reservations, the listing, and the data of a
 // room with hooks. V8 serializes them as they are, and clients have a say in all of them.
 //
+// During play, `graph/serialize/cloner.cjs` checks and writes these parts in one pass. In a move, or if the data is
+// unusual, they go to V8's serializer, which writes more levels of nesting than it can read. So the deep parts of such
+// data are put first in the save, the innermost first, and V8 later only refers to them (see
+// `graph/serialize/cloned-data.cjs`).
+//
 // Invariant: V8 can read every save that `prepare` returns.
 "use strict";
 

@@ -1,5 +1,6 @@
-// Saves one room to the cluster, so that it can be restored after a crash. `schedule.cjs` decides when a periodic save is
-// due.
+// Saves one room to the cluster, so that it can be restored after a crash. A room is saved when it is created, when its
+// players change, when the game calls `save`, and every `saveEveryMs` if it has changed. `schedule.cjs` decides when a
+// periodic save is due, `snapshot.cjs` captures the room, and `format.cjs` defines the bytes.
 //
 // Invariant: the cluster holds either a complete save, or a note: a placeholder that says why the room cannot be
 // restored.

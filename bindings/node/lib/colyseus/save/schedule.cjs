@@ -5,6 +5,10 @@
 // all its rooms: the time up to which their saves are known to be current. A restore adds the time between the save and
 // the heartbeat to the room's clock and timers. The heartbeat is a claim's state, so it is kept for as long as the saves.
 //
+// The wall clock cannot replace the heartbeat, because it would also count the outage, and a turn could end while its
+// player is locked out. The price is one small write every `saveEveryMs`, and a claim that stays for an hour after its
+// process has ended.
+//
 // Invariant: a heartbeat never gives a room a later time than the last at which it was found to match its save.
 "use strict";
 

@@ -1,6 +1,10 @@
 // Captures a room as a save, and restores it from one. For a room with `onCacheRoom` or `onRestoreRoom`, the save holds
-// the schema state and the result of `onCacheRoom`. For any other room, it holds the whole object graph (see
-// `contents.cjs`).
+// the schema state, the result of `onCacheRoom`, and the timers of `after` and `every`. For any other room, it holds
+// the whole object graph (see `contents.cjs`).
+//
+// The capture is synchronous. Anything that cannot be written is an *obstacle*, and the room cannot move while it holds
+// that.
+//
 // Invariant: `capture` returns a complete save or throws.
 "use strict";
 

@@ -3,6 +3,8 @@
 // answer of a database, on which the match relies. Nothing proves which, so the saved value stays. It is reported,
 // unless it has been seen to differ between two rooms of one process.
 //
+// The price is that a game which wants to correct such data in running matches must name it in `leaveOut`.
+//
 // Invariant: a save has only hashes of the data, at most `PATHS_MAX` of them.
 "use strict";
 

@@ -4,6 +4,9 @@
 // Libraries inherit that context, and only a stack tells their waits from the game's. It cannot be captured later, and
 // costs several times as much as all the rest.
 //
+// So an `await` of a promise captures a stack, which takes several microseconds. Guessing instead would either cut off
+// the game's code in a move, or let the wait of a library block all saves.
+//
 // Invariant: a wait goes without a stack only if it depends on a call that is known to be the room's, and then ends with
 // its callback.
 "use strict";

@@ -2,6 +2,9 @@
 // `process.hrtime`, `process.uptime` and `os.uptime`. A room may have stored their readings, so in a restored room they
 // go on from where they were. Like the room's timers, they stand still while it is paused.
 //
+// The clocks are shifted because the stored readings cannot be found among a room's other numbers, and so cannot be
+// adjusted. The price is one stack frame that is captured for each reading in a paused or restored room.
+//
 // Invariant: only a room's own code gets shifted readings. Node.js, Colyseus, and the libraries and objects that belong
 // to the process compare readings between rooms.
 "use strict";

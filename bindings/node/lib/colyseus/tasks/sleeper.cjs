@@ -3,6 +3,9 @@
 // The room wakes before any of its code runs. Other code can change it unseen, so one timer looks at all sleeping rooms
 // with the same `patchRate`, and advances their clocks.
 //
+// This polling costs a few reads for each room and patch. Traps on the state, the views, the queues and the clock would
+// be cheaper, but one missing trap would freeze a player's screen.
+//
 // Invariant: the room's own code sees the clock, timers and patches that it would see without sleep. A change from
 // outside is still sent within one `patchRate`; in deep sleep, only a change of the typed state is.
 "use strict";

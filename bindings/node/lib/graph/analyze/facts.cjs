@@ -2,6 +2,10 @@
 // the game release that wrote it, and `fit.cjs` compares them with the facts of the restoring release to detect
 // incompatible changes.
 //
+// The facts are the names, kinds and codes that the game uses. They travel in the save so that the next release can
+// also check it after a crash, when no old process is left to ask. The price is some kilobytes in a room's first save.
+// Later saves replicate only their differences.
+//
 // Invariant: saved facts contain names and digests, but no source text.
 "use strict";
 

@@ -2,6 +2,9 @@
 //
 // There is one rule: if play has changed such data and the room's code reads it, the room does not move, unless
 // `leaveOut` names the data. `module-changes.cjs` looks for that. This file knows the parts that a save carries.
+//
+// No data is exempt because of its name or its pattern of use, since a cache and the state of a match look alike in the
+// code. The price is the memory for a copy to compare with, and that a game must name its caches in `leaveOut`.
 "use strict";
 
 const { types } = require("node:util");

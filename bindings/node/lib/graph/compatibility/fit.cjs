@@ -3,6 +3,9 @@
 // It compares the static analyses of both releases (`facts.cjs`) against the room's actual data, so edits that affect
 // none of that data pass. It cannot detect a change of meaning alone, such as from seconds to milliseconds. The
 // `version` option covers that.
+//
+// Data is identified by the names of its fields, because JavaScript has no types to compare. Where a name is unclear,
+// the room stays where it is. So some harmless edits need `migrate`.
 "use strict";
 
 const { checkJoins, checkNewFields, checkRecords, checkRenames } = require("./fit-fields.cjs");

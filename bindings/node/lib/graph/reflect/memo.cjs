@@ -1,5 +1,10 @@
 // Remembers the results of the analysis, so that other room types and later starts need not compute them again.
 //
+// A result is kept for each function, under a digest of its text and of what it names. An edited function has another
+// digest, so its old result is never found. One key for the whole game would make each deploy a first start, and a hash
+// of the files would miss code that a loader has changed. The price is that each start still walks the game's live
+// objects, which is most of what a restart costs. `colyseus/room/analysis-cache.cjs` keeps the results between starts.
+//
 // Invariants: a result is JSON that nobody changes, and its key is a digest of all that it depends on. A packed copy is
 // used only if it is intact, and if the same code of the analysis has written it.
 "use strict";

@@ -1,4 +1,8 @@
 // Parses the source text of one function or class of this process, and resolves its variables.
+//
+// It uses acorn and eslint-scope, because patterns in the text would match the wrong things after ordinary edits. The
+// price is two dependencies of the npm package, which only `quorate/colyseus` loads.
+//
 // Invariant: the text is never evaluated here.
 "use strict";
 

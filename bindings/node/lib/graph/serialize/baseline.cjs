@@ -3,6 +3,9 @@
 // Any code that holds a reference can change a room's objects, so watching the room's own code would not be enough.
 // Instead, a scan lists every value that the save has read, and a later scan compares them with that list.
 //
+// The price is that list in memory, and a pass over it every `saveEveryMs`. Because no hook sees a change, a save also
+// reads the whole room, although only its difference from the last save is replicated.
+//
 // Invariant: two scans match only if the two saves would have the same contents.
 "use strict";
 

@@ -4,6 +4,21 @@
 // Primitives are stored as they are. A reference is `[row]`, or `[where, name]` for something that the restoring
 // process has itself, such as a class.
 //
+// A save has the format of `v8.serialize`, and not a new format with tables, so that earlier releases can read each
+// save, also after a crash. For speed, `internals/node/v8-format.cjs` writes those bytes itself, and leaves a save to
+// V8 only if it has unusual data. The price is knowledge of that format, which a check before the first save confirms,
+// and some constant bytes for each object. These files also make a save faster:
+//
+// - `row-table.cjs` turns each row into bytes at once, and keeps an object in the same row from save to save.
+// - `runs.cjs` reads consecutive objects with the same class and fields into a table, which one template then writes.
+// - `internals/node/hidden-classes.cjs` spares the listing of an object's keys and attributes, if this save has checked
+//   another object with the same hidden class.
+// - `keep-warm.cjs` keeps the writer's optimized code alive through the garbage collections between saves.
+// - `colyseus/save/read-ahead.cjs` inspects the closures of new timers before a periodic save.
+//
+// The writer keeps a rough count of its bytes. Before that exceeds both 256 KiB and twice the last save, `size.cjs`
+// measures the room without copying it (see `colyseus/save/size-guard.cjs`).
+//
 // Invariant: the traversal is not recursive, and calls none of the game's getters.
 "use strict";
 

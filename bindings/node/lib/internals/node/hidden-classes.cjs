@@ -4,6 +4,11 @@
 // JavaScript reaches them only through V8's intrinsics, whose syntax is allowed just while this file compiles its two
 // functions. On any runtime that was not tested, nothing matches, and the callers list the properties.
 //
+// A save needs this because only hidden classes and the slow listing reveal a field that `Object.defineProperty` has
+// added or changed. The price is three undocumented intrinsics, and the flag `--allow-natives-syntax` while they
+// compile. They are used only on the main thread of tested versions of Node.js. Elsewhere, a large save takes up to
+// twice as long.
+//
 // Invariant: a match is proof. A mismatch proves nothing, because equal objects can have different hidden classes.
 "use strict";
 

@@ -1,6 +1,9 @@
 // Reads what JavaScript hides: the variables of a closure, the parts of a bound function, and private fields.
 // It uses a session of `node:inspector` inside this process, which opens no port and never pauses it.
 // A call takes about 0.2 ms, and a third of that for each further object, so callers batch them and cache the results.
+//
+// Rooms are read in this way because real rooms keep data in closures. The price is that movable rooms need V8, and
+// that even its inspector hides the `this` of an arrow function (see `colyseus/tasks/callback-this.cjs`).
 "use strict";
 
 const { promiseHooks } = require("node:v8");

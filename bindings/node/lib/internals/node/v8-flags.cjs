@@ -16,6 +16,7 @@ function maySetFlags() {
 
 /**
  * Runs work that happens once. For such code, inlining costs the optimizing compiler more time than it saves.
+ * The analysis of a game runs in this way, and the flag is restored before the server listens.
  *
  * @param {() => Promise<void>} work
  */
