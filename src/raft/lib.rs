@@ -10,6 +10,19 @@
 //!   confirm ─► reads ─► read index at the leader ─► applied here ─► caller reads state
 //! ```
 //!
+//! The *engine* is a node's instance of openraft, which can restart while the node runs.
+//! A *replica* is a node that has a copy of the state. It is either a *voter*, a *learner* that is
+//! catching up in order to become a voter, or an *observer* outside the Raft group. A *light node*
+//! has no copy, and works through a replica, its *gateway*.
+//!
+//! Start with `requests/mod.rs` for the steps of a write and of a read, `replica/cluster_time.rs`
+//! for the clocks, and `observers/mod.rs` for observers.
+//!
+//! This crate has layers of its own: `session`, `replica`, `observers` and `requests`, from the
+//! lowest to the highest. The shared struct of each layer holds the lower ones in named fields, so
+//! the compiler refuses a call to a higher layer. That makes some expressions longer. The `cluster`
+//! crate is built in the same way.
+//!
 //! | folder | owns |
 //! |---|---|
 //! | `session` | this node's pending requests, and what its callers have bound |

@@ -1,10 +1,16 @@
 //! Pauses the engine's timers while the leader is healthy, and sends idle heartbeats.
 //!
-//! A healthy leader sends fewer heartbeats than its engine would, and fewer still while it is not
-//! short of processor time. A follower that wakes from a stall
-//! starts no election before this task has judged its load. A leader without a quorum pauses its
-//! heartbeats from time to time. Invariant: the timers resume after one missed heartbeat, long before
-//! a follower may start an election.
+//! The engine's timers are off while a leader is heard. A healthy leader then sends fewer
+//! heartbeats than its engine would, and fewer still while it is not short of CPU time: a quarter
+//! as many with the default settings. A follower that wakes from a stall starts no election before
+//! this task has judged its load, so an overloaded follower can delay its election. The price is
+//! that a stall of an idle leader can cause an election three heartbeats sooner.
+//!
+//! A leader without a quorum pauses its heartbeats from time to time, so that its followers can
+//! vote; see `is_quiet`. It still sends entries, and those that get through delay the election.
+//!
+//! Invariant: the timers resume after one missed heartbeat, long before a follower may start an
+//! election.
 
 use std::future::pending;
 use std::sync::Arc;

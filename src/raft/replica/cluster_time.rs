@@ -1,15 +1,24 @@
 //! The cluster's time, with which every leader stamps entries, and its offset from Unix time.
 //!
-//! A node estimates it as the stamp of a leader's last entry plus the time since then on the
-//! machine's monotonic clock, which counts a suspend. A new leader continues from its estimate, so
-//! no wall clock can move a relative deadline. Only after a stop of all nodes does the first leader
-//! use its wall clock, to measure the length of the stop.
+//! All replicas must agree on which keys exist, so no node expires a key by its own clock. Instead
+//! the log has two clocks:
 //!
-//! This file also compares the wall clock with the replicated Unix time; `requests/unix_time.rs`
-//! acts on a difference.
+//! - The *replicated clock* is the greatest time that a leader has put on an entry, so it is
+//!   monotonic. Relative deadlines (`EX`, `EXPIRE`) use it.
+//! - *Unix time* is the replicated clock plus an offset, which the entry `SetUnixTime` sets.
+//!   Absolute deadlines (`EXAT`, `EXPIREAT`), `EXPIRETIME` and `TIME` use it.
+//!
+//! A node estimates the cluster's time as the stamp of a leader's last entry plus the time since
+//! then on the machine's monotonic clock, which counts a suspend (`CLOCK_BOOTTIME` on Linux). A new
+//! leader continues from its estimate, so no wall clock can move a relative deadline. Only after a
+//! stop of all nodes does the first leader use its wall clock, to measure the length of the stop.
 //!
 //! Unless a later timestamp arrives, the estimate follows the monotonic clock, corrected by at most
 //! one part in `SLEW`. A delayed entry never resets it to that entry's timestamp.
+//!
+//! This file also compares the wall clock with the replicated Unix time; `requests/unix_time.rs`
+//! acts on a difference. `src/data/keyspace/expiry/sweep.rs` removes expired keys, and
+//! `src/node/reads.rs` decides when a read sees a key as expired.
 
 use std::time::Duration;
 

@@ -10,6 +10,19 @@
 //! time, because clocks may run at different rates. Only an election that the leader itself
 //! requests bypasses this promise, so a leader that hands over takes no further lease. A leader that
 //! stands for election again has changed its vote, which ends its lease.
+//!
+//! A promise lasts at most 400 ms (`restart::PROMISE_MAX`), so a lease typically lasts about 70 ms.
+//! During that time the leader confirms its own reads and those of other nodes, which saves every
+//! voter a wake-up for each read. While reads go on, it renews the lease in the background.
+//!
+//! A lease rests on an assumption about clocks: no machine's clock runs five times as fast as
+//! another's, and the leader's machine is not paused together with its clock, as a virtual machine
+//! can be. Otherwise the leader can serve stale reads for the rest of its lease.
+//! `consensus.leader_lease = false` removes the assumption, and adds a round trip to each read.
+//!
+//! Followers hold no leases, so each of their reads costs a round trip to the leader. Writes would
+//! have to wait for a follower's lease, which would therefore have to be short. With such short
+//! leases, a virtual machine that paused for 50 ms gave stale reads.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

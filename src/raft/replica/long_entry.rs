@@ -1,8 +1,14 @@
 //! Keeps a log entry that takes long to apply, such as one that adds a million members to a set,
 //! from blocking the node.
 //!
-//! Another thread applies such an entry to a fork of the state, so that heartbeats and sessions
-//! continue. Linearizable reads wait for it, as for any committed entry.
+//! The work of some commands grows with their data, as for `SUNIONSTORE` of large sets or
+//! `SPOP key 500000`. Each node therefore estimates an entry's work before it applies it
+//! (`src/data/keyspace/cost/effort.rs`). An entry of `LONG_EFFORT` elements or more is *long*.
+//! Another thread applies it to a fork of the state, which then replaces the state. The price is
+//! that the fork copies all sessions, waits and bindings.
+//!
+//! Heartbeats, sessions, messages and local reads continue meanwhile. Later writes and linearizable
+//! reads wait for the entry, as they would in Redis, for up to `request_timeout`.
 
 use std::io;
 use std::sync::OnceLock;

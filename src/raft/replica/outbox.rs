@@ -8,6 +8,21 @@
 //! burst, follower not in the majority  delayed, and merged into one request
 //! awaited by the follower's clients    sent at once, with the commit delegated if possible
 //! ```
+//!
+//! The leader saves messages in two ways.
+//!
+//! A *spare* follower gets its entries in groups. A follower is spare if the other voters had
+//! formed a majority before its last acknowledgement arrived. Entries that come less than
+//! `BATCH_DELAY` apart are held for up to that time, and then sent to it as one message. If another
+//! follower stalls, the spare one takes its place in the majority with that message. The price is
+//! that a spare follower is up to 2 ms behind, and lacks those writes if both other voters of three
+//! die.
+//!
+//! A follower may commit an entry as soon as it arrives, which is called *delegating* the commit.
+//! With up to three voters, an entry is on a majority once the leader and one follower have it. A
+//! leader without a disk says so together with the entry, and the follower then serves its clients,
+//! observers and light nodes without another round trip. From then on, reads at all nodes must wait
+//! for this entry, so `Outbox::should_delegate` weighs the gain against that.
 
 use std::sync::Arc;
 use std::time::Duration;

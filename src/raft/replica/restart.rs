@@ -2,6 +2,11 @@
 //!
 //! Invariant: the node votes for no candidate, including itself, until every lease that it has
 //! promised to a leader is over.
+//!
+//! The engine reads its election timeouts only when it starts, so new timeouts restart it, which
+//! costs the cluster one change of leader. The new engine may have other timeouts than the one that
+//! made a promise. A voter therefore never promises more than `PROMISE_MAX`, whatever the settings
+//! are.
 
 use std::time::Duration;
 

@@ -2,6 +2,11 @@
 //! snapshots.
 //!
 //! Invariant: variants are never reordered, because the wire format encodes their index.
+//!
+//! Entries and several calls hold openraft's own types, so each new version of openraft must keep
+//! their bytes. Vote requests and the replies to heartbeats have types of their own here, with the
+//! bytes that released nodes read. These lack the engine's hints about a conflict, so a leader
+//! finds the end of a follower's log by a binary search.
 
 use std::fmt::Display;
 use std::net::SocketAddr;

@@ -5,12 +5,29 @@
 //! entries are proposed one at a time, in timestamp order; a script's effects are logged only if
 //! the fork still matches the log.
 //!
+//! Lua is not deterministic, and every replica would have to pay for the run. So in the entry, the
+//! script's writes and its reply replace the script, and every replica repeats those writes without
+//! Lua. The price is that the leader applies each entry twice while it has a fork, and that a slow
+//! script delays all writes.
+//!
 //! ```text
 //! first script   wait until all proposed entries are applied ─► fork the state
 //! each entry     stamp ─► apply to the fork, and run its scripts there ─► propose
 //! each script    check that the fork and the log end at the same entry
 //! no script for a while, another leader, a refused entry, a stopped script ─► drop the fork
 //! ```
+//!
+//! The first script waits until an entry of the leader's own is applied, because everything before
+//! that entry is then applied too. Scripts run on a thread of their own.
+//!
+//! Three checks keep a script's effects from being applied to another state than the one that it
+//! saw. Before each script, the leader compares the ends of the log and the fork, because the
+//! engine may have refused an entry. The engine accepts the new entry only from the leader whose
+//! log the fork has followed. And the entry names the revision of the state on which the script
+//! ran, and has no effect on any other.
+//!
+//! A script that is stopped leaves writes in the fork that must not take effect. The leader then
+//! drops the fork, and runs the other scripts of the batch again on a new one.
 
 use std::sync::Arc;
 use std::time::Duration;

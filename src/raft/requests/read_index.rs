@@ -10,6 +10,11 @@
 //! otherwise, a shared round confirms a majority of each voter set ─► commit index
 //! ```
 //!
+//! In a round, the leader asks the voters for their latest vote until a majority has named it. It
+//! asks the majority of the previous round at once, and the other voters only after `SPARE_DELAY`.
+//! A voter that asks for a read index sends its own vote with the request, so with up to three
+//! voters no further message is needed.
+//!
 //! Why a majority of votes suffices: a voter that had not voted in a later term when it answered
 //! had not done so when the request was sent. A later leader needs a majority, which includes one
 //! of these voters, so there was no later leader. Every acknowledged write is therefore in this

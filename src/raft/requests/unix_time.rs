@@ -3,6 +3,14 @@
 //! The leader trusts its wall clock while it is close to the time in the log. Otherwise it asks the
 //! voters for theirs, so that a clock that is hours off expires no key early. Invariant: a change
 //! of the wall clock is logged before any entry stamped after that change.
+//!
+//! The leader compares the two times at each batch, at each read, and every `POLL_INTERVAL`. It
+//! ignores a difference of up to 5 ms, and corrects one of up to 1 s by itself. For a larger one,
+//! it logs the time that most voters have. So absolute deadlines assume that most voters have the
+//! right time.
+//!
+//! If Unix time is set forward, the keys whose absolute deadline it passes expire at once, as in
+//! Redis. If it is set back, no expired key returns.
 
 use std::sync::Arc;
 use std::time::Duration;

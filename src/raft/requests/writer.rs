@@ -3,6 +3,11 @@
 //! Holds this node's session and its one open stream to the leader. Replies come through
 //! `session/pending/mod.rs`. Invariant: batches leave in the order of their serials; after a break,
 //! all unanswered batches are sent again before any new one.
+//!
+//! A log entry costs far more than a request in it. So while the writes of several callers are in
+//! flight, a small batch waits up to `LINGER` for them to finish, and for more requests to join it.
+//! The requests of several callers share a batch only as long as they do not make it a long entry
+//! together; see `replica/long_entry.rs`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -4,6 +4,10 @@
 //! An item is restored at most once, and only if nothing has replaced it. This process's
 //! contribution to a counter is added back only if the end of a session subtracted it. An item
 //! that another client deleted stays deleted, and so does one that this process tried to delete.
+//!
+//! The first batch of the next session restores the items, before any write that has been waiting.
+//! An item that expires is restored with an absolute deadline in Unix time, even if it was given a
+//! relative one.
 
 use quorate_base::codec;
 use quorate_base::ids::SessionId;

@@ -4,6 +4,9 @@
 //! `node/cache.rs` notices a lost leader, and `server/resp/tracking.rs` writes the messages.
 //! Invariants: a key leaves the table only with an invalidation; a full table invalidates keys
 //! early, and a full inbox invalidates the client's whole cache.
+//!
+//! Because each node tracks only its own clients, the `REDIRECT` option of `CLIENT TRACKING` works
+//! only between two connections to the same node.
 
 use std::collections::VecDeque;
 use std::ops::Bound;

@@ -4,6 +4,9 @@
 //! takes a new id at every start, so it can never cast a forgotten vote twice. Invariants: entries
 //! are readable when `append` returns, and acknowledged when they are durable; no entry is freed
 //! under the lock or by the Raft task.
+//!
+//! The price of a new id at every start is that the leader must remove the old id from the Raft
+//! group.
 
 mod raft_storage;
 

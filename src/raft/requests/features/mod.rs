@@ -3,6 +3,10 @@
 //! Asks the members and proposes the entry; `keyspace/cluster.rs` applies it. Invariant: nothing
 //! enters the log that a member cannot read.
 //!
+//! The leader asks the members directly, because old releases could not read a log entry that says
+//! what each member supports. The price is that a silent member delays the rise, and that a node
+//! which is rolled back to an older release just then is refused.
+//!
 //! ```text
 //! a request above the level ─► members.rs: all support it?
 //!   ├─no──► an error that names those who do not

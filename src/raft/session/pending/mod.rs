@@ -1,8 +1,12 @@
 //! This node's unanswered requests to the replicated state.
 //!
-//! Holds the pending batches and the blocked clients. A reply never crosses the network: it is
-//! produced when this node applies the entry, so a later read sees the write. The pending serials
-//! are consecutive and end before `next_serial`.
+//! Holds the pending batches and the blocked clients. The pending serials are consecutive and end
+//! before `next_serial`.
+//!
+//! A reply never crosses the network. Every replica applies every entry anyway, so this node
+//! produces the replies of its own callers when it applies their entry. A reply then cannot reach
+//! another caller, and a later read here sees the write. The price is that a follower must hear of
+//! the commit before it can reply.
 
 mod removals;
 
