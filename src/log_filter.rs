@@ -1,6 +1,8 @@
 //! Keeps log filters working that name modules as earlier releases did.
 //!
-//! The target of a log line is the path of its module, which changes when the code moves.
+//! The target of a log line is the path of its module, such as `quorate_net::gossip`, which changes
+//! when the code moves. The filter in `QUORATE_LOG` is translated automatically. A program that
+//! installs its own subscriber must call `quorate::log_filter` for that.
 
 /// Each released module, and the paths in `src` of the modules that log in its place.
 /// The first match counts.

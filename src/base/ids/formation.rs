@@ -1,5 +1,9 @@
 //! [`FormationId`], which identifies and ranks the formations of a cluster.
 //!
+//! A *formation* is one unbroken Raft history of a cluster, from a start or a recovery to the next
+//! one, and its *epoch* is its number. Continuing without the majority begins the next formation.
+//! A *lineage* is all formations that descend from one empty start or one restored backup.
+//!
 //! Invariants: formations of different lineages share nothing; within a branch, only the formation
 //! with the highest epoch may continue; a rank never changes.
 //!

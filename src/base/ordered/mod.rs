@@ -4,6 +4,9 @@
 //! that collects into one. [`OrdMap`] and [`OrdSet`] have the same order and the same encoding, so
 //! use them by default. The standard types remain for the public API, for what openraft and chitchat
 //! take, and for the indexes that grow with the number of keys.
+//!
+//! Without this module and `task`, B-trees, their sorts and Tokio's tasks were two fifths of the
+//! code that the library generated. The price is a second kind of map.
 
 mod iter;
 mod map;

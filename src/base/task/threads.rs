@@ -2,6 +2,10 @@
 //!
 //! Invariants: no code of a game runs on the nodes' runtime. The threads live as long as the
 //! process, so a node can still leave when the program's own runtime has ended.
+//!
+//! The nodes have a Tokio runtime of their own, and rooms run on a pool that replaces blocked
+//! threads (`pool.rs`). On a shared runtime with one CPU, an endless loop in a room would stop the
+//! node and every other room. The price is that calls and messages cross threads.
 
 use std::io;
 use std::sync::{Arc, LazyLock};

@@ -4,6 +4,11 @@
 //! the process. The addon therefore passes its own [`Variables`]. Each node starts within
 //! [`Variables::scope`], because the threads of one process can have different variables.
 //! Invariant: no other module of the library reads the environment.
+//!
+//! Copying `process.env` into the environment of the process is no alternative, because writing to
+//! the environment is unsafe while other threads run. The price of passing it is that a node in
+//! JavaScript starts a tick after its constructor, and that code outside a node's start sees the
+//! variables of the newest node.
 
 use std::ffi::OsString;
 use std::fmt;

@@ -19,6 +19,9 @@ pub use super::extensions::session::{SessionChange, SessionRole};
 use super::{Command, Level};
 
 /// The number of databases; `SELECT` accepts 0 to 15.
+///
+/// Databases are part of the formats of entries and snapshots, to which they would be expensive to
+/// add later.
 pub const DATABASES: u8 = 16;
 
 /// The owner of the data that an operation writes. The data is removed when its owner ends.

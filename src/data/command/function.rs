@@ -3,6 +3,10 @@
 //! `keyspace/lua/libraries.rs` applies these commands, and `data/lua/library.rs` runs a library's
 //! code. `FCALL` is a `Run`, like `EVAL`. Invariant: the log holds a library together with the
 //! functions that it registers, so no node runs Lua to apply it.
+//!
+//! `FCALL` runs as a script with a reserved name (`ScriptName::FUNCTION`), so functions share the
+//! bindings, rights and limits of scripts. An RDB file has only the code of a library, so the
+//! `cluster` crate must run Lua to read one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,10 @@
 //! script, so the caller's node collects the answers. Invariant: a request with an unanswered query
 //! has no effect.
 //!
+//! If the leader collected the answers, all writes would wait for the slowest node. If
+//! subscriptions were replicated, each `SUBSCRIBE` would be a write. The price of this exchange is
+//! that such a script runs at least twice.
+//!
 //! ```text
 //! node ── Begin(answers), request, End ──► leader: runs the request's scripts
 //! node ◄── reply of Begin: open questions ── if there are any, the request was rolled back

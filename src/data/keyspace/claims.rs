@@ -6,8 +6,9 @@
 //! owner; only that owner changes its state; each epoch is greater than all earlier ones.
 //!
 //! Epochs are based on the time in microseconds, so they keep growing even when a recovery loses
-//! log entries or nodes join another cluster. If clock skew defeats that, a node that has seen a
-//! higher epoch sends `RaiseEpochs`.
+//! log entries or nodes join another cluster. A counter would repeat its values then. The price is
+//! that wall clocks order the epochs of the two sides of a split. If clock skew makes epochs fall,
+//! a node that has seen a higher epoch sends `RaiseEpochs`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,13 @@
 //! Provides exactly-once semantics: each batch of requests has a serial number and is applied once,
 //! and a duplicate gets the original replies (Raft dissertation, section 6.3). Invariant: a session
 //! caches only unacknowledged replies, for at most [`CACHED_MAX`] batches.
+//!
+//! The cache is what makes a repeated `INCR` count once. Its replies take memory, and are part of
+//! every snapshot. Batches count only in the order of their serials, so a node must still send a
+//! batch whose callers have given up.
+//!
+//! A session's id is the log index of the entry that opened it. A late copy of that entry gets
+//! another index, and so cannot revive a session that has ended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

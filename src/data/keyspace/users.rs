@@ -4,6 +4,11 @@
 //! *guard* with the user's name and version before the request. Invariants: a guarded request takes
 //! effect only if the user still has that version; a guarded script runs with that user's
 //! permissions.
+//!
+//! Every node skips a request whose guard is outdated. Asking the leader for the current
+//! permissions first would cost each write a round trip. Published messages are not in the log and
+//! have no guard, so a cluster with users stops them while it has no majority; see
+//! `src/node/users.rs`.
 
 use std::sync::{Arc, LazyLock};
 

@@ -2,6 +2,11 @@
 //!
 //! Only the node submits them, so they have no row in the command table. Their effect is in
 //! `keyspace/bound`. `entry.rs` defines how an operation is bound.
+//!
+//! The matchmaker's driver writes the listings of rooms with `SetField` and `Exchange`. A plain
+//! bound `HSET` would make its writer the owner, so a process that locks another process's room
+//! would take over that room's row. The price is that an exchange carries the old text of the row,
+//! and must be repeated if the row has changed.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
 //! Grammar, table rows and parsers of PFADD, PFCOUNT and PFMERGE.
 //!
 //! A HyperLogLog is a string. The effects are in `keyspace/strings/hyperloglog.rs`. Unlike in
-//! Redis, PFCOUNT is a pure read and does not cache its result in the string.
+//! Redis, PFCOUNT is a pure read and does not cache its result in the string. That keeps it out of
+//! the log, at the price of reading all registers each time.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

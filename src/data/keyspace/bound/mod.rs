@@ -1,5 +1,8 @@
 //! Bound state: data that is removed when its owner, a session or client, ends.
 //!
+//! Each operation in the log carries a binding: none, the node, or one of its clients. The entry
+//! that ends a session or releases a client also removes what that owner has bound.
+//!
 //! A string or a field belongs to its last writer. A member of a set or sorted set stays while any
 //! owner holds it. A counter records each owner's share. A stream consumer belongs to its last
 //! reader (`consumer.rs`). An unbound write makes the value it replaces permanent. Each such

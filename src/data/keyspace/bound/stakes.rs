@@ -3,6 +3,10 @@
 //! The stakes are sharded like the keys, so a snapshot shares every unchanged shard. An index from
 //! owners to stakes is derived from them. `mod.rs` has the rules. Invariants: the index lists
 //! exactly the existing stakes; every stake has an owner.
+//!
+//! Because the owners are kept beside the values and not in them, data that is not bound pays only
+//! one comparison. The price is that the elements of a list cannot be bound, and that `SWAPDB` and
+//! `FLUSHDB` walk the bound values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

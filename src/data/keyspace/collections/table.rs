@@ -3,6 +3,10 @@
 //! The order depends only on the history of changes: a new key goes to the end, and the last key
 //! takes the position of a removed one. `index.rs` finds keys, and `chunks.rs` stores the entries.
 //! Invariant: if there is an index, it has the position of every entry.
+//!
+//! A standard hash table would be rehashed as a whole when it grows, and copied as a whole when a
+//! snapshot shares it. For a large collection, that would stall the node's heartbeats. This table
+//! is split into chunks of 512 entries instead.
 
 use std::ops::Deref;
 

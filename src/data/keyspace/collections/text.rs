@@ -3,6 +3,9 @@
 //! Client data arrives as `Bytes`, whose 32-byte handle and separate reference count are larger
 //! than most keys. Short strings are therefore copied in and out, which is as cheap as sharing
 //! them. Long ones are shared. Invariant: only the length decides the representation.
+//!
+//! Stored as `Bytes`, the handles and counts took a third of a small record. The price of copying
+//! is that `GET` copies a value that is shorter than 1 KiB.
 
 use std::cmp::Ordering;
 use std::fmt;

@@ -4,6 +4,9 @@
 //! the state is full. Each collection tracks its own size, and `quota.rs` compares the sum with the
 //! limit. The size depends only on the content, so it survives a snapshot restore. These constants
 //! affect replies, so changing one requires a new feature level.
+//!
+//! Measured memory would differ between nodes, which must all refuse the same write. The price of a
+//! formula is that the limit needs a wide margin below the real memory.
 
 use std::iter::Sum;
 use std::ops::Add;

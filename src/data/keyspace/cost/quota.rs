@@ -3,6 +3,10 @@
 //! `footprint.rs` measures the state, and `growth.rs` estimates commands. The limit comes from the
 //! log, so there is none below [`Level::V0_3`](crate::command::Level::V0_3). Invariant: a refused
 //! command, transaction or script has no effect.
+//!
+//! Both the size and the limit are part of the state, so all replicas refuse the same commands. A
+//! command is checked by its arguments, and again by its result if that can be larger. Only the
+//! leader checks a script, because the other replicas only repeat its writes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

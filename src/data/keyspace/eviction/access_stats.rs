@@ -3,6 +3,9 @@
 //! Every node sees the writes. A node collects its own reads, and `node/cache.rs` logs them in
 //! batches, so the next leader knows them too. Invariants: the table is not replicated or
 //! snapshotted, and no logged reply depends on it; it contains only existing keys.
+//!
+//! The statistics stay outside the state, where they would enlarge every record. The price is that
+//! reads cause log entries under the LRU and LFU policies.
 
 use bytes::Bytes;
 use hashbrown::HashMap;

@@ -1,6 +1,9 @@
 //! Removes expired keys and fields: a few with each applied entry, the earliest first.
 //!
 //! Invariant: once the log has expired something, it never comes back, whatever happens to clocks.
+//!
+//! A key expires with the first entry whose time is past its deadline. While a key is due, the
+//! leader writes such entries itself (`src/raft/requests/sessions.rs`).
 
 use std::sync::Arc;
 

@@ -4,6 +4,9 @@
 //! functions use only operations that IEEE 754 defines exactly. They compute in double-double
 //! precision and round once, which nearly always matches Redis on glibc. Changing any result
 //! requires a new feature level.
+//!
+//! The `libm` crate would be deterministic too, but it often rounds differently from Redis. The
+//! price of these functions is that searches are slower.
 
 use std::f64::consts::FRAC_PI_2;
 

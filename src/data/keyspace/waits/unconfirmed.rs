@@ -2,6 +2,11 @@
 //!
 //! If the client disconnects or its session ends first, they return to their list or sorted set.
 //! Invariant: held elements always belong to an open session, so none is held forever.
+//!
+//! The worker that an element is popped for may just have died, and the element would then be lost.
+//! The price of holding it is a confirmation for each pop, and sometimes a second delivery. A node
+//! sends the confirmation with its next pop, or 5 ms later (`src/raft/requests/submit.rs`).
+//! `src/server/resp/pop_delivery.rs` decides when a client of the Redis port has its element.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
