@@ -80,8 +80,9 @@ impl Patterns {
 
     /// Returns the owner given by the first pattern that matches the key written by `command`.
     ///
-    /// A multi-key write such as `MSET` is bound only if all keys match; its first key decides the
-    /// owner. Takes O(patterns) for a bindable write.
+    /// A multi-key write such as `MSET` is bound only if all keys match, because removing a key
+    /// wrongly is worse than leaving one behind. Its first key decides the owner. Takes O(patterns)
+    /// for a bindable write.
     #[must_use]
     pub fn to(&self, command: &Command) -> Option<BindTo> {
         if self.is_empty() {

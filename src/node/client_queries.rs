@@ -7,6 +7,11 @@
 //!
 //! Queries use byte streams, which Redis clients cannot open. Replies are bounded in size and time,
 //! and a node that does not reply is logged.
+//!
+//! Asking the nodes keeps connections out of the log. The price is a message to every node for each
+//! such command, and that client ids are unique only with high probability. An id is the node's
+//! random id plus a counter, so among a million clients on 100 nodes, two collide with a chance of
+//! 1 in 10^7.
 
 use std::io;
 use std::sync::atomic::AtomicUsize;

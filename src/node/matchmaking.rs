@@ -5,6 +5,9 @@
 //! miss has no such check, and makes the caller create a room or turn the player away. Everything
 //! runs at a replica, so a node without a copy of the state needs one round trip.
 //!
+//! Keeping the listings in the memory of one process would be cheaper still, but they would then be
+//! neither in the log nor visible at the Redis port.
+//!
 //! The lock is Colyseus' own counter of the joins that wait for a new room. So it also excludes
 //! processes that use the Redis port or an earlier release. It only avoids needless rooms: a caller
 //! that has waited for too long goes on as if it held the lock, as in Colyseus.

@@ -8,6 +8,7 @@
 // A node consists of parts, which `Inner` lists and `assembly.rs` builds. A part keeps its state
 // private, and holds clones of the few `Handles` and other parts that it needs. No part holds the
 // `Node`. One that makes requests through it, as a claim or a query does, gets it as an argument.
+// The price is a constructor and a few clones for each part.
 //
 // | methods of `Node` | file |
 // |---|---|

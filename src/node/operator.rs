@@ -7,6 +7,10 @@
 //!
 //! The caller has the cluster's secret but is not a member. Invariant: the exchange needs no leader
 //! or session, so it works while the cluster is halted.
+//!
+//! The requests use a byte stream, because a game usually has no HTTP port of quorate, and a halted
+//! cluster admits no new member. The price is that a backup is slow across regions, and that the
+//! addon for Node.js contains `clap` and `ureq` for these commands.
 
 use std::io;
 use std::sync::Arc;

@@ -8,6 +8,19 @@
 //! ```
 //!
 //! Invariant: a query may run again at another gateway, so repeating it must be harmless.
+//!
+//! On a light node, a read, a `WATCH`, a search for rooms, and the owner or the saved state of a
+//! claim each cost one query. The gateway executes the reads, so `INFO` counts their hits and
+//! misses there, and a single reply can have at most 192 MiB (`reads.rs`). Some calls need more:
+//!
+//! - `XREAD BLOCK` resolves `$` in one query, and blocks in a second one (`streams.rs`).
+//! - The vacant claims come in batches from a blocking query. A new gateway lists all vacant names
+//!   again (`vacant_claims.rs`).
+//! - A pipeline with `EVALSHA` or `FCALL` first asks whether that code mentions `PUBSUB`
+//!   (`script_pubsub.rs`).
+//!
+//! `SENTINEL`, `CLUSTER` and `CLIENT LIST` include light nodes like replicas, because light nodes
+//! announce their ports by a hidden claim (`claimed_facts.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;

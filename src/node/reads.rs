@@ -4,6 +4,16 @@
 //! Expiry needs care. A key is *overdue* if its time to live has passed, but the Raft log has not
 //! removed it yet. Reading one waits for the log, because a pending entry may extend its life.
 //! Invariant: once a linearizable read has seen a key expired, no later read sees the key.
+//!
+//! A linearizable read judges deadlines by the time at which the leader confirmed it. An entry that
+//! was stamped earlier, such as a `PERSIST`, may still be on its way to a majority and keep the
+//! key. So a read that meets an overdue key writes an empty entry, waits until that is applied, and
+//! answers from the state after it. `WATCH` does the same, so that the removal of a key which had
+//! already expired does not count as a change.
+//!
+//! A local read (`Consistency::Local`) waits for at most `LOCAL_EXPIRY_TIMEOUT`, and not at all
+//! without a majority. It then hides the key by this node's own estimate of the time. So only with
+//! local reads can a key reappear, if an entry in flight has kept it.
 
 use std::sync::Arc;
 use std::time::Duration;

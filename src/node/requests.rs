@@ -4,6 +4,9 @@
 //! A pipeline is split into its leading reads, its writes, and the reads that follow those writes.
 //! Invariant: a caller's requests take effect in order, and a read sees the earlier writes of the
 //! same call.
+//!
+//! Only the leading reads ask the leader for a read index. Reads between two writes go through the
+//! log with them, and those after the last write are answered as soon as it is applied.
 
 use std::iter::repeat_n;
 use std::pin::pin;

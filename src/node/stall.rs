@@ -3,6 +3,10 @@
 //!
 //! The program's watchdog detects the hang. Invariant: the node stays a member of the cluster, so
 //! it still votes and serves its ports.
+//!
+//! The node takes a new session without its bound state, because without any session it could
+//! neither serve nor report the trouble. Writes that are under way then fail with `UNKNOWN`. The
+//! watchdog costs two wake-ups a second, and a loop that keeps making calls counts as running.
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
 //! Blocking reads of Redis streams (`XREAD` with `BLOCK`).
 //!
-//! Invariant: nothing enters the Raft log, so a wait costs the cluster no more than a read.
+//! Invariant: nothing enters the Raft log, so a wait costs the cluster no more than a read. Waiting
+//! in the log, as a blocking pop does, would cost an entry for each reader and message. The price
+//! is that a reader misses a stream entry that is removed before it reads again.
 
 use quorate_cluster::{Consensus, StreamWait};
 use quorate_data::command::{self, Command, Operation, Reply, Request, StreamCommand};

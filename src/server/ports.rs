@@ -2,6 +2,9 @@
 //!
 //! The first process to bind an address serves it. The others retry, and one takes over when that
 //! process exits. A warning is logged if a program outside the cluster holds the port.
+//!
+//! The processes do not share a port by `SO_REUSEPORT`, which differs between systems and would
+//! silently mix the clients of two clusters. The price is that a frozen process keeps the port.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -2,6 +2,11 @@
 //!
 //! The faults come from a seed or, for `quorate/testing` of the npm package, from standard input.
 //! Invariant: the game's processes and folders are gone when the command returns.
+//!
+//! Each fault is implemented only once. The relay connects real processes to the simulator's
+//! network (`testbed`), and needs no root privileges. `quorate/testing` in turn drives this
+//! command. The price is one node for each machine, a delay of at least 1 ms for each packet, and
+//! an internal option of the URL, `test_machine`.
 
 mod control;
 mod machines;

@@ -2,6 +2,10 @@
 //!
 //! Adding a field to the published port settings would break users' struct literals, so new keys go
 //! into a second struct. Invariant: an error in either part is reported with its line.
+//!
+//! The later settings of the ports are therefore in `Access`, beside `resp::Config` and
+//! `http::Config`. The price is that the error for an unknown key lists only the keys of the first
+//! struct.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -8,6 +8,44 @@
 //!
 //! Invariant: a state that has a listing with an outdated count also has the marker of its owner.
 //! So reads stay linearizable, and no clock decides what they return.
+//!
+//! If every count is written, counts are two of the three log entries that a join causes. The price
+//! of deferring them is that the first reader waits for the owners, and for a silent owner until
+//! its session ends. Colyseus' own searches for a seat usually need no counts, so the npm package
+//! recognizes them by their call stack, and they do not count as readers.
+//!
+//! # The protocol
+//!
+//! 1. When an owner's counts change twice within 5 s, it asks the replicas whether they have had
+//!    readers. If none has, it sets its marker and asks once more. These questions only avoid
+//!    needless markers: what a read returns depends on the state alone.
+//! 2. The owner now acknowledges a change of `clients` alone from memory. The count is written
+//!    ahead of the owner's next write to that room, or else within 5 s (`table.rs`).
+//! 3. A replica confirms a read as usual. If the read can show a count and the state has markers,
+//!    the replica recalls them, and waits until they are gone (`readers.rs`).
+//! 4. Each owner writes its counts and removes its marker, in one entry (`owner.rs`).
+//!
+//! The seat that fills a room also locks the room. An owner with a marker keeps that change in the
+//! same way, and writes it at once without making the player wait.
+//!
+//! No marker is set below feature level 5, because release 0.4.0 ignores markers and could join
+//! such a cluster at any time.
+//!
+//! # Failures
+//!
+//! - If the owner dies, stalls or is cut off, the end of its session removes its marker and its
+//!   listings in one step, and the reader goes on.
+//! - If the owner comes back, its marker is restored before its listings, so a reader waits for the
+//!   counts again. The owner then stops deferring, because a follower of the hash may have started
+//!   meanwhile.
+//! - If the owner reaches the leader but not the reader, the reader changes the marker's value
+//!   through the log after 250 ms. The owner sees that and stops deferring.
+//! - If the owner's JavaScript hangs, its marker and its listings are hidden together. The counts
+//!   are kept until the listings are shown again.
+//! - If the owner does not learn the outcome of a write to a listing, it stops deferring, because
+//!   it no longer knows what the log has.
+//! - If the state and its reserve are full, the counts are refused, and the owner logs a warning.
+//!   Each count is corrected by the next write to its room.
 
 mod owner;
 mod readers;

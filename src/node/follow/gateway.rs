@@ -10,6 +10,9 @@
 //! ```
 //!
 //! Invariant: the gateway ends the stream at a gap, so a stream has one snapshot and misses nothing.
+//!
+//! The back pressure of a separate byte stream keeps a slow reader from delaying the feed, the
+//! stream on which the gateway serves all other calls of that node.
 
 use std::io;
 

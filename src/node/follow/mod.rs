@@ -5,6 +5,9 @@
 //! the node has none, and starts again with a snapshot whenever that source ends. Invariant: the
 //! follower gets only whole snapshots and whole writes, even if the source ends in the middle of
 //! one.
+//!
+//! Starting again after any gap means that replicas keep no history of changes for followers. The
+//! price is that a light node gets the whole key again when its gateway changes.
 
 pub(super) mod gateway;
 mod pages;

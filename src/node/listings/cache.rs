@@ -1,8 +1,9 @@
 //! Searches the hash of listings without visiting each row.
 //!
-//! The cache has one block for each part of the hash, and skips over the parts that have not
-//! changed. A block keeps its parsed rows, and a column for each field that searches use. So a
-//! search runs over dense arrays, and touches only the rows that it returns.
+//! The cache has one block for each chunk of the hash, which has up to 512 rows. It skips the
+//! chunks that have not changed, and parses only the rows that have. A block keeps its parsed rows,
+//! and a column for each field that searches use, with a 16-bit hash of each value. So a search
+//! compares those hashes in dense arrays, and touches only the rows that it returns.
 //!
 //! Invariant: a cached row is used only for the exact buffer that it was parsed from. The cache
 //! keeps that immutable buffer alive.

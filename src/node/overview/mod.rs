@@ -11,6 +11,9 @@
 //!
 //! No timer runs while nobody looks. Invariants: replies are bounded in size and time, and a node
 //! that does not reply is still listed.
+//!
+//! Because figures are gathered only while the page is open, it has no chart of earlier trouble.
+//! Prometheus can keep that history from the metrics.
 
 mod history;
 mod key;

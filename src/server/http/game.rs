@@ -1,4 +1,7 @@
 //! The HTTP server of a Rust game: its own routes, behind the health check `/__ready`.
+//!
+//! `serve` owns this server, so that a game cannot forget the health check, and the node knows when
+//! the game listens. The price is that the bounds of `Routes` name two of axum's types.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,5 +1,8 @@
 //! A random token in a private file, which gives the node's OS user access to the HTTP port.
 //!
+//! TCP cannot tell which user a local caller is, but only the user who runs the node can read this
+//! file.
+//!
 //! Each 401 response rewrites the file and reports its path, so deleting the file is harmless. The
 //! file includes the port's address, so that another server cannot trick a client into sending it
 //! this token or the contents of an unrelated file.

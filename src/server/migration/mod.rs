@@ -7,6 +7,10 @@
 //!                                  └─► cluster ─► write_back ─► Redis                     the cluster takes them
 //!  messages, subscribers           Redis ◄─► cluster                                      in both cases
 //! ```
+//!
+//! Both sides cannot take writes, because no rule for resolving conflicts suits counters or lists.
+//! The price is that while Redis takes the writes, the cluster's clients depend on the bridge, and
+//! embedded nodes cannot write.
 
 mod address;
 mod error;

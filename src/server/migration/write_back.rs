@@ -4,6 +4,10 @@
 //! round, Redis' content is unknown: the next round overwrites all keys, and only then removes
 //! those that the cluster lacks. Invariants: Redis is never flushed; a refused key affects no other
 //! key.
+//!
+//! The changed keys are found by comparing snapshots. The logged commands cannot be replayed
+//! instead, because they depend on sessions and random seeds that Redis lacks. The price is that a
+//! changed collection is sent whole, and that Redis is consistent only between rounds.
 
 use std::io;
 use std::sync::Arc;

@@ -114,6 +114,9 @@ impl Connection {
 
     /// Writes a node reply of `size` bytes. `before` is the size of the enclosing reply so far;
     /// returns the new total. Writes an error instead if the total would exceed `resp.output_max`.
+    ///
+    /// That also holds for a reply inside `EXEC`. Redis closes the connection instead, which tells
+    /// the client nothing.
     pub(super) async fn add_reply(&mut self, reply: Reply, size: usize, before: usize) -> usize {
         let total = before.saturating_add(size);
         if self.exceeds_limit(total) {

@@ -2,6 +2,10 @@
 //!
 //! Advertises this port, picks the master for SENTINEL, and publishes `+switch-master`. Invariant:
 //! a reported node is either this one or has just answered a probe.
+//!
+//! The nodes imitate Sentinel and Redis Cluster, because those are the only ways in which unchanged
+//! clients find another server. The price of naming only ports that answer is a TCP connection to
+//! each other port whenever clients ask.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! Invariant: every loop whose length a client controls counts its work here, so no client delays
 //! others, or the node's heartbeats, by more than a few slices.
+//!
+//! Commands, arguments and bytes all count against the same budget, which lasts a fraction of a
+//! millisecond.
 
 /// Work units per slice. One unit is about one small command, so a slice lasts under a millisecond.
 const SLICE_UNITS: usize = 256;
