@@ -4,3 +4,6 @@
 //! empty default member of the workspace enables them all. Nothing depends on it, so it affects
 //! neither library users nor `cargo build --package quorate`. `.ci/run dependencies` detects
 //! missing features.
+//!
+//! The price is that `cargo build` in this workspace has features that only tests need, such as
+//! Tokio's `test-util`. Reconsider this crate when Cargo's `feature-unification` is stable.
