@@ -18,7 +18,7 @@
 //! | where is | place |
 //! |---|---|
 //! | what a node answers to another one | `src/cluster/serve.rs` |
-//! | a light node | who is one: `src/cluster/voters/copies.rs`; its start: `src/node/fleet/lookup.rs`; its reads: `src/node/queries.rs`; its replies: `src/raft/replica/feeds.rs`, `src/raft/replica/mirror.rs` |
+//! | a light node | the design: `src/cluster/light/mod.rs`; who is one: `src/cluster/voters/copies.rs`; its start: `src/node/fleet/lookup.rs`; its reads: `src/node/queries.rs`; its replies: `src/raft/replica/feeds.rs`, `src/raft/replica/mirror.rs` |
 //! | a backup | `src/cluster/backup.rs`, `src/disk/log/file.rs`, `src/admin/backup.rs` |
 
 #![expect(

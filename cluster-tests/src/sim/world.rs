@@ -365,7 +365,8 @@ impl World {
 
     /// Returns `true` if a leaving voter has a successor in its formation, or has lost one during
     /// its leave, and most voters of that formation are gone. It cannot tell them from voters that
-    /// will return and need its vote, so it stays until it is killed (`docs/internals/membership.md`).
+    /// will return and need its vote, so it stays until it is killed
+    /// (`src/cluster/voters/reasons_to_stay.rs`).
     fn waits_for_majority(&self, leaver: usize) -> bool {
         let statuses = self.statuses();
         let Some((_, own)) = statuses.iter().find(|(n, _)| *n == leaver) else { return false };

@@ -5,6 +5,31 @@
 //! and moves to another gateway if that one fails or is far away. It keeps reading while it
 //! searches. Invariant: it stops reading the old feed before it tells the next gateway how far it
 //! has come.
+//!
+//! # When a node moves
+//!
+//! A light node looks for another gateway when its own is silent, has had no leader for longer than
+//! an election takes, or asks it to move. It never uses two feeds at once.
+//!
+//! Every 10 s it also looks for a faster gateway. With up to three voters and 64 nodes, it moves
+//! from an observer to a follower, unless that takes it out of its machine or zone. Through a
+//! follower, a write and a read each take four one-way trips. Through an observer, a write takes
+//! five, and a read takes six if the leader's lease has lapsed.
+//!
+//! # What a move preserves
+//!
+//! The new gateway must be in the same formation (one unbroken Raft history), and must have applied
+//! all that the light node has seen. Its feed begins with the state of the node's session, which
+//! settles the pending calls in the same way as a snapshot does on a replica.
+//!
+//! If the session has ended meanwhile, the node has to restore the values that were bound to it. A
+//! gateway that remembers what was removed with the session sends exactly that
+//! (`raft/replica/feeds.rs`). Otherwise the node restores the values from its own mirror, as a
+//! replica does after a snapshot. Another node may have deleted a value between the cut and the end
+//! of the session, so it first asks which values the session still owned
+//! (`raft/replica/session_ends.rs`). If no replica remembers, as after a restart of all of them,
+//! the node restores all its values and logs a warning. It does not ask after a change of
+//! formation, nor about writes that were still unconfirmed. It never replaces another node's value.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,6 +5,24 @@
 //! copy through a replica (its *gateway*), or to wait. This file has both sides of the call;
 //! `node/fleet/lookup.rs` chooses whom to ask. Invariant: a node that may be needed to find the
 //! newest state is never kept out of gossip.
+//!
+//! A fleet with a leader admits nodes to gossip only while it is small, which by default means up
+//! to eight nodes. A fleet without a leader admits as many. It also admits one node of each machine
+//! that may have a copy, and any node that knows of a later log entry. If no node answers at all,
+//! the seed machines and the machines with a copy begin to gossip, in the order of their addresses.
+//!
+//! A light node that has lost its leader asks in the same way, and may find another cluster than
+//! its own. When it moves there depends on how the two *formations* (unbroken Raft histories) are
+//! related:
+//!
+//! | the other formation | the node moves |
+//! |---|---|
+//! | replaces its own, or a node of its own has entered it | at once |
+//! | is another branch of its history, or has a higher rank | after 5 s |
+//! | has a lower rank, and is not provisional | after 20 s, but only if the node cannot take a copy; with `lost_majority=continue`, a shorter `lost_majority_after` applies, down to 5 s |
+//!
+//! Two clusters still meet if the seeds are light nodes, because replicas keep dialling the seeds,
+//! and a light seed names its replicas.
 
 use std::time::Duration;
 
@@ -27,7 +45,8 @@ use crate::recovery::machine::report::is_same_machine;
 const ADMISSION_TTL: Duration = timeouts::MEETING_TIME.saturating_mul(2);
 const ADMISSIONS_MAX: usize = 256;
 const REFERRALS_MAX: usize = 16;
-/// The same for a cluster of lower rank. It applies only to nodes that cannot join gossip.
+/// How long a light node without a leader waits before it enters a cluster of lower rank. It
+/// applies only to nodes that cannot join gossip.
 /// With `lost_majority=continue`, `lost_majority_after` may shorten it.
 const YIELD_DELAY_LONG: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(4);
 

@@ -10,6 +10,28 @@
 //! `Pinned` keeps the leader from demoting a replica.
 //!
 //! Invariant: a node drops its log only after the leader has confirmed that nothing relies on it.
+//!
+//! # Promotion
+//!
+//! The node keeps serving through its gateway while it joins gossip and fetches a snapshot. When
+//! its copy is as new as the gateway's reports, it switches to the copy between two entries. If the
+//! copy shows that its session has ended, it first waits up to 5 s for a gateway to send what was
+//! removed with the session.
+//!
+//! # Demotion
+//!
+//! 1. The node sends its own light nodes away, waits for the reads that use its copy, and switches
+//!    to a gateway.
+//! 2. It stops its Raft engine, and then asks the leader to confirm that it is not in the Raft
+//!    group.
+//! 3. Only then does it drop its log. A voter that forgot its log and its vote could help to elect
+//!    a leader that lacks committed entries.
+//!
+//! Afterwards the node accepts Raft messages again only once it has a snapshot that is at least as
+//! new as that confirmation. Until its journal is removed, it offers the journal as a stored copy.
+//! A light node cannot replace a journal that it removes. So it removes none until the voters have
+//! been unchanged for a minute, and most of them confirm that they have their own
+//! (`node/rendezvous/journal`).
 
 use std::sync::Arc;
 use std::time::Duration;

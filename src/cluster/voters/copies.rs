@@ -1,8 +1,24 @@
 //! The leader's choice of the nodes that keep a copy of the state. In a small cluster all do; in a
 //! large one, only the voters and a few spares, spread over machines and zones.
 //!
-//! [`plan`] is a pure function, and `light/roles.rs` makes each node follow its role. Invariant: a
-//! replica is demoted only if that makes no promotion due, so repeated planning comes to rest.
+//! [`plan`] is a pure function, and `light/roles.rs` makes each node follow its role.
+//! `light/mod.rs` lists the roles. With the default settings, the plan follows these rules:
+//!
+//! - In a fleet of up to eight nodes, every node has a copy.
+//! - In a larger fleet, the voters and two spares have one, on as many zones and machines as
+//!   possible.
+//! - One replica is among the newest quarter of the nodes, and the oldest node is a replica once it
+//!   has been the oldest for 30 s. A deploy keeps the newest nodes and a scale-down keeps the
+//!   oldest, so either finds a copy in place. The price is that a rolling update moves the state a
+//!   few more times. If one of these two replicas shares a machine with another, the leader keeps
+//!   one more.
+//! - A replica that is silent, draining or leaving does not count, so its successor is promoted at
+//!   once.
+//! - A spare is demoted only above ten nodes, and only after 3 s in which the other replicas were
+//!   healthy.
+//!
+//! Invariant: a replica is demoted only if that makes no promotion due, so repeated planning comes
+//! to rest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

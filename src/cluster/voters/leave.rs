@@ -3,6 +3,36 @@
 //!
 //! Invariant: a node stays for as long as `reasons_to_stay.rs` gives a reason. Every other step of
 //! a leave takes bounded time, even if no other node replies.
+//!
+//! # Steps
+//!
+//! 1. The node announces its leave to all Raft members while its ports are still open. From then on
+//!    it is not given a vote.
+//! 2. If it is the leader, it brings its successor up to date and transfers leadership.
+//! 3. The leader gives the node's vote to a spare node, or drops the vote. The leaving node stays a
+//!    learner, because the replies to its last calls come from the log. That costs two more
+//!    entries.
+//! 4. The ports close, one entry ends the session, and the process exits.
+//!
+//! Until step 4 the node serves as before, but reports that it is not ready. If all voters leave at
+//! once, none of them exits before one of the remaining nodes votes and leads.
+//!
+//! A node that was cut off when it was given a vote may learn of that vote only in step 4. It then
+//! waits like any other voter before it exits.
+//!
+//! # Timeouts
+//!
+//! | timeout | what it ends | why that loses nothing |
+//! |---|---|---|
+//! | 200 ms after the last reason to stay, or 1.5 s without a leader | the wait for a hand-over | No node in reach can take over, or the others do not need this vote. A cluster that was halted before stays halted, and a voter leaves its journal behind. |
+//! | 5 s | the wait for light nodes to move to other gateways | They move afterwards, and send their pending calls again. |
+//! | 1 s | the wait for the end of the session | The session expires. |
+//! | 60 s after the last announcement | the other nodes' record of the leave | A node that is still waiting repeats the announcement every second. |
+//! | 60 s | the leader's wait for one promoted node or one learner to catch up | Another node is tried as well, and both transfers continue. |
+//! | `snapshot_idle_timeout` without a byte | a transfer of the state | The transfer resumes at the same source. |
+//! | 10 s without a leader | a call of `drain()` | The drain continues, and a later leave waits again. |
+//!
+//! The timeouts of 200 ms, 1 s and 1.5 s grow with the round trip to the farthest node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,11 @@
 //! Finds out which nodes share a real machine, so that the votes can be spread, and reports a
 //! machine or zone that has too many of them.
 //!
-//! Containers have host names of their own, but share their machine's kernel and so its boot id.
+//! A node's machine is `node.host` if that is set, and otherwise the kernel's boot id. Containers
+//! have host names of their own, but share their machine's kernel and so its boot id. If all nodes
+//! report the same boot id, their host names count instead. Replicas gossip the id, and light
+//! nodes, which do not gossip, announce it in a claim (`node/fleet/capacity.rs`).
+//!
 //! Invariant: only the spread of votes and copies depends on this. Proofs of death and the memory
 //! budget use the host name.
 

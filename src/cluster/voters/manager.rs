@@ -1,7 +1,11 @@
 //! The leader's task that changes the Raft membership. It asks `plan` for the next step, such as
 //! adding a learner or replacing a voter, and executes it.
 //!
-//! Invariant: changes are made one at a time, by compare-and-set on the planned membership.
+//! The task plans five times a second while the leader has a quorum, ten times a second while that
+//! is in doubt, and at once when a node announces its leave.
+//!
+//! Invariant: changes are made one at a time, by compare-and-set on the planned membership. A step
+//! therefore has no effect if the membership has changed since the leader observed it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

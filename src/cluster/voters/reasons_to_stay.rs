@@ -1,10 +1,32 @@
 //! Decides whether a node that wants to leave must stay, because the cluster still needs its vote
 //! or its copy of the state.
 //!
-//! `leave.rs` waits accordingly. Invariant: time alone ends the wait only if no node can take over,
-//! if the other voters are a majority without this one, or if the cluster has had no leader since
-//! the leave began. In the last case, a replica still stays if it has the last copy that a node
-//! without one can reach.
+//! A *successor* is a node that stays and may vote: a replica, a light node, or a new node that is
+//! receiving the state. A successor may need minutes to receive a large state, and only the
+//! supervisor knows how long the grace period is. So a leave has no time limit while one of the
+//! reasons below holds, and `leave.rs` logs the reason every 10 s. The price is that a node whose
+//! successor dies without proof during the hand-over runs until it is killed.
+//!
+//! | the leaving node | stays while |
+//! |---|---|
+//! | votes, and has a leader | the leader has a successor |
+//! | votes, and has no leader | there is a successor, and either most voters are in reach, or the leader was lost during the leave and the voters that stay are no majority |
+//! | has no vote | fewer than three voters stay (two with a store, and never more than the target), and a successor follows the log from this node |
+//! | has no leader | it is the gateway of a light successor, and reaches no replica that stays |
+//!
+//! A replica that has been heard during the leave counts as a successor until it leaves or is
+//! proven dead, even if its session ends.
+//!
+//! Two kinds of node without a session count too, for as long as a DNS name in the URL lists their
+//! address. One is a node that fell silent in the ten minutes before the leave began
+//! (`raft/requests/departed.rs`), and the other is a container that is still starting. A failed
+//! lookup keeps the last answer, so if the name itself is deleted, the replicas stay until they are
+//! killed. With a store or a data folder the state survives without a successor, so they wait for
+//! neither kind.
+//!
+//! Invariant: time alone ends the wait only if no node can take over, if the other voters are a
+//! majority without this one, or if the cluster has had no leader since the leave began. In the
+//! last case, a replica still stays if it has the last copy that a node without one can reach.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

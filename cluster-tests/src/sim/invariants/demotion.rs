@@ -1,6 +1,6 @@
 //! A node that becomes light drops its log only after its removal from the voters is committed.
 //!
-//! Source: `docs/internals/light-nodes.md`. A voter that forgets its log and its vote could help to
+//! Source: `src/cluster/light/roles.rs`. A voter that forgets its log and its vote could help to
 //! elect a leader that lacks committed entries. A node also must not flap between its roles.
 
 use std::collections::BTreeMap;

@@ -2,9 +2,28 @@
 //! down, but still serves.
 //!
 //! A draining process may run for hours, and is then often killed without notice. The cluster
-//! should survive that kill, and until then as many other failures as it did before. So the nodes
-//! that stay get a majority of the votes, and a draining node keeps one of the others unless a node
-//! that stays can hold it equally well. If no node stays, drains change nothing.
+//! should survive that kill, and until then as many other failures as it did before. Two rules
+//! follow from this, and the first takes precedence:
+//!
+//! 1. The nodes that stay get a majority of the votes.
+//! 2. A draining node keeps one of the other votes, unless the cluster can survive the loss of as
+//!    many processes, zones and machines without it. A node that is still catching up does not
+//!    count as a replacement yet.
+//!
+//! | voters | draining | result |
+//! |---|---|---|
+//! | three, without a spare | one | It keeps its vote, so that any one machine may fail. |
+//! | three, with a spare on a fourth machine or on the draining node's | one | The spare takes the vote. |
+//! | three, with spares only beside the other two | one | It keeps its vote, because two votes on one machine would make that machine essential. |
+//! | two | one | The other node votes alone, because two voters would not survive the kill. |
+//! | three, without a spare | two | The third votes alone, for the same reason. Its own failure then halts the cluster. |
+//! | three, of which one is dead | one | The third votes alone, once the dead one is due for replacement. |
+//! | any | all | The drains change nothing, and nodes that have given up their votes get them back. |
+//!
+//! A draining leader hands its leadership to a voter that stays. `node/drain.rs` gossips which
+//! nodes drain, so that every later leader knows. It also gossips which of them keep their votes,
+//! so that their `drain()` can return. A node of release 0.7 or earlier does not read that list and
+//! would wait for ever, so it loses its vote whenever another node stays.
 
 use std::borrow::Cow;
 use std::time::Duration;
