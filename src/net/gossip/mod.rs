@@ -1,10 +1,20 @@
 //! Gossip membership: the known nodes, their liveness, and a few facts about each.
 //!
-//! Built on `chitchat`, and meant for data that rarely changes. A view may be wrong, so on its own
-//! it never removes a voter or ends a session.
+//! A *member* is a node that gossip knows. Replicas use gossip to exchange their addresses and to
+//! learn which of them are alive. It is built on `chitchat`, and meant for data that rarely
+//! changes. A view may be wrong, so on its own it never removes a voter or ends a session.
+//! `view.rs` decides which members count as alive, and `rounds.rs` decides when to gossip and with
+//! whom.
+//!
+//! `chitchat` stays at version 0.11. Later versions hide the encoding of their messages, so gossip
+//! could not use the authenticated links of the transport.
 //!
 //! Gossip can be switched off and on. Each activation starts a new engine with a higher generation,
 //! so the others see it as a restart.
+//!
+//! A node that becomes light switches its gossip off. Its links report that (`transport/mesh.rs`),
+//! and the other nodes drop it from their views. A node that has no link to it lists it as dead
+//! until a dial succeeds. Rounds skip the addresses of light nodes, except for seeds.
 
 mod config;
 mod digest;

@@ -1,7 +1,15 @@
 //! The task that maintains the view and selects gossip partners.
 //!
-//! chitchat runs slow rounds itself. This task adds quick rounds during changes, or while a live
-//! node has no link. An idle fleet sends only slow rounds, and each node dials few dead addresses.
+//! chitchat runs slow rounds itself, by default every 5 s. They are all that an idle fleet sends,
+//! because its links keep the members alive. This task adds quick rounds, every 200 ms, while facts
+//! or the liveness of a member change, or while a live node has no link. A quick round goes to
+//! three nodes. Above 16 nodes it usually goes to only one, which is linked already.
+//!
+//! Dead addresses are dialled too. That heals a partition, and it tells a new process at such an
+//! address of the cluster before it bootstraps its own. For 20 s after a death, any node may dial
+//! the address in any round. After that, and until `dead_grace` is over, each node keeps dialling
+//! one of the latest dead addresses, and that of a dead node which has no seeds. It tries another
+//! one at random in each slow round. Gossip messages name a dead node for about 40 s.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -8,6 +8,11 @@
 //! A link keeps a live node alive without heartbeats, so gossip can idle, but a link alone never
 //! makes a node alive. The view lists one instance per node id, and only nodes that have been seen
 //! alive and whose facts have arrived.
+//!
+//! A link counts only if there is a connection in each direction. An idle fleet sends few
+//! heartbeats, so a node counts as dead as soon as its link ends (`transport/liveness.rs`). If only
+//! the path between two nodes is cut, the heartbeats that other nodes relay bring it back after
+//! about 2 s. Above 16 nodes they may not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -2,10 +2,14 @@
 //!
 //! By default, QUIC acknowledges every second packet immediately. With many small messages, such as
 //! the inputs of forwarded players, a third of all packets are then bare acknowledgements, and each
-//! wakes a thread. A later acknowledgement usually shares a packet with data.
+//! wakes a thread. A later acknowledgement usually shares a packet with data. So peers are asked
+//! to acknowledge only every eighth packet immediately.
 //!
 //! Invariant: a full congestion window holds enough packets to be acknowledged at once, so a sender
-//! never waits for the peer's timer.
+//! never waits for the peer's timer because of that window. The price is that the window never
+//! shrinks below nine packets. A busy connection can thus still send about 1 Mbit/s at a round trip
+//! of 100 ms, however congested the link is. On loopback, where packets are large, a `send_window`
+//! below 50 KiB does wait for the peer's timer.
 
 use std::any::Any;
 use std::sync::Arc;

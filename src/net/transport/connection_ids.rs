@@ -4,6 +4,9 @@
 //! that a connection's id is unused, but does not check the id in a retry packet. If that id
 //! belongs to an open connection, the dial's next packets go to that connection, and the dial times
 //! out. With a thousand connections, this would hit one dial in a few thousand.
+//!
+//! The ids are signed, which lets a restarted process recognize one that it has issued before and
+//! reset that connection, so its peers notice the restart at once.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;

@@ -6,10 +6,28 @@
 //! probe: flags u8 | 0x80          alarm: node ids, 8 bytes each | 0x80          both are datagrams
 //! ```
 //!
-//! Any outgoing traffic counts as a probe. The links to all but the next two nodes share a fixed
-//! probe budget. Two nodes have a connection in each direction, and one that hears its peer on the
-//! incoming one probes less often, until the peer falls silent. Links to 0.2.0 peers rely on QUIC's idle timeout instead. An alarm never suspends
-//! a connection; only the peer's silence on it does (`monitor.rs`).
+//! Probes on every link would grow with the size of the fleet. Instead, two nodes watch each
+//! replica and alert the others, which needs no leader and lets gossip rest. The price is that a
+//! cut between two idle nodes is noticed late. The times below are those of the default settings.
+//!
+//! 1. Each node probes the next two nodes by id, once in each `keep_alive`. Any outgoing traffic
+//!    counts as a probe.
+//! 2. If an answer is late by a third of `idle_timeout`, the node names that peer to all others in
+//!    an *alarm*. They probe the peer at once, and count the time that has already passed. So all
+//!    links to a dead node end after 1.5 to 2 s.
+//! 3. The node also probes all its own peers once. Half a second later, this finds a node that has
+//!    died together with the two that watch it.
+//! 4. All other links share as many probes as step 1 sends, and none stays idle for more than 10 s.
+//!    Only a cut between two idle nodes is noticed that late.
+//!
+//! An alarm never suspends a connection; only the peer's silence on it does (`monitor.rs`).
+//!
+//! Two nodes have a connection in each direction. While a node hears its peer on the incoming one,
+//! it probes eight times less often. If only one direction is cut, the peer misses its answers and
+//! says so in its probes, and this node resumes its own at once. If only this node's own connection
+//! fails while it is idle, that takes up to 5 s to notice. A peer of release 0.7.0 does not report
+//! missing answers, so it is always probed at the full rate. Links to 0.2.0 peers rely on QUIC's
+//! idle timeout instead of probes.
 //!
 //! This applies to the *mesh*, the lasting links between replicas. The connections of light nodes
 //! are opened *on demand* (`mesh.rs`) and take no part in it. They are checked less often, and

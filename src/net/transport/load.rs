@@ -2,6 +2,29 @@
 //!
 //! An overloaded node reads replies late and would blame its peers, so it stretches its timeouts
 //! and does less periodic work. Based on Lifeguard (Dadgar, Phillips and Currey, 2018).
+//!
+//! The *slowdown* is 1, plus 1 for each 25 ms of average lag, up to 8. A node whose slowdown is
+//! above 1 is *overloaded*, and reports a problem if that lasts for about four seconds. The price
+//! of stretching its timeouts is that such a node also notices real deaths later.
+//!
+//! A single stall does not count as load, nor as the silence of the peers, so the process keeps its
+//! connections. If the others have ended its session meanwhile, it opens a new one and restores its
+//! bound state.
+//!
+//! # Bounds on extra work
+//!
+//! Delays cause retries, and retries cause more delays. Each kind of work that could grow in this
+//! way has a bound:
+//!
+//! | work | bound |
+//! |---|---|
+//! | dials (`dial.rs`) | There is one for each peer, with a backoff of up to 1 s. Pub/sub has 16 at a time, or one on an overloaded node, and votes and the log do not wait for those. Peers with a suspended link are dialled two at a time. A handshake that completes late is still used. |
+//! | alarms (`liveness.rs`) | An overloaded node raises none. A repeated alarm causes no second probe. |
+//! | probes, gossip, and the search for a source of the log or for the newest copy | Their intervals and timeouts are multiplied by the slowdown. |
+//! | the polls, retries and gossip of a fleet of over 16 nodes | They are spaced out by one interval for each 16 nodes, and one more for each 6 ms of lag, up to 16 intervals. Lag also spaces out the dials of pub/sub. |
+//! | elections and changes of voters | An overloaded node waits longer before either. A late acknowledgement of a heartbeat counts for the next heartbeat, but never for a commit or a read. |
+//! | ending sessions (`raft/requests/sessions.rs`) | The leader counts no time in which it had no quorum. It multiplies the timeout by its slowdown, up to four, and by four for 8 s after it was stalled or heard no peer. In a fleet of over 16 nodes, the 8 s after a long halt do not count either. |
+//! | restarts of the Raft engine for new election times | An overloaded node says so in its probes. Both ends then take only the link's shortest round trip as its distance. |
 
 use std::time::Duration;
 

@@ -9,6 +9,16 @@
 //! ```
 //!
 //! A node is in the mesh until it says otherwise. Releases before 0.4.0 end the stream instead.
+//!
+//! Because the ends report their roles, a connection survives a promotion or a demotion. With the
+//! default settings, a connection on demand behaves as follows:
+//!
+//! | situation | behaviour |
+//! |---|---|
+//! | It is idle. | Only QUIC's keep-alive is sent, after 10 s. There are no probes or alarms. |
+//! | The peer is silent. | Streams fail about 2 s after an unanswered send, or within 13 s on an idle link. The next use dials at once. |
+//! | It is unused. | The dialler closes it 8 to 16 s after the last call, or about 40 s after the last byte stream. |
+//! | The peer has too many handshakes under way. | The next dial waits 160 to 320 ms, and later ones up to 1 s. Nodes that the peer dials itself, such as voters, have handshake slots of their own. |
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -11,6 +11,22 @@
 //!   links (dial, hello) ── frame, calls ──►  QUIC  ──► accept (admit, hello) ── frame, serve_calls
 //!                     └─────────── endpoint: tls, verify, close, notice ───────────┘
 //! ```
+//!
+//! A *link* is an authenticated QUIC connection to a peer. `liveness.rs` explains how a dead link
+//! is noticed, `mesh.rs` how the links of light nodes differ, and `load.rs` what changes while this
+//! process lacks CPU time.
+//!
+//! # Design
+//!
+//! QUIC carries all traffic between nodes, so there is one port, one certificate and one notion of
+//! whether a peer is reachable. Its streams keep large messages from delaying votes. The price is
+//! that the network must pass UDP, and that throughput on loopback is 1.5 to 2.4 times lower than
+//! with TCP.
+//!
+//! A node sends only on the connection that it has dialled, because choosing between two
+//! simultaneous dials is a known source of faults. The price is two connections for each pair of
+//! nodes. The exception is the datagrams that a gateway sends to a light node, since only one of
+//! the two may have dialled.
 
 mod accept;
 mod acks;

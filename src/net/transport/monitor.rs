@@ -5,7 +5,20 @@
 //!  ▲────────── anything arrives ──────┘
 //! ```
 //!
-//! A connection is closed earlier if a new one would recover sooner.
+//! A connection is *suspended* when something that was sent on it has had no answer for
+//! `idle_timeout`. Its streams fail and the link counts as down, but that ends no session. The
+//! connection resumes with the peer's next packet, and is closed after 30 s by default.
+//!
+//! It is closed earlier if a new connection would recover sooner:
+//!
+//! - Its congestion window is full, so that no probe can be sent. This also closes a connection
+//!   that is not suspended, if it has sent no probe and received no acknowledgement for twice
+//!   `idle_timeout`.
+//! - Only one direction works.
+//! - QUIC has taken the outage for the round-trip time, and would pace its packets accordingly.
+//!
+//! An overloaded node may misjudge these conditions and cannot afford new handshakes, so it does
+//! not close connections early.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -9,6 +9,10 @@
 //!
 //! A packet leaves through its sender's public socket, so that the answer is relayed too.
 //! Invariant: packets are taken from, and sent to, the given private addresses only.
+//!
+//! This lets the test fleets of users share the simulator's network, so that each fault is
+//! implemented once. The price is that such a fleet has one node for each machine, that each packet
+//! takes at least 1 ms, and that the URL needs an internal option, `test_machine`.
 
 use std::convert::Infallible;
 use std::future::poll_fn;

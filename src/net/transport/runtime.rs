@@ -3,6 +3,9 @@
 //! Tokio postpones a timer lazily: the thread still wakes at the old deadline, only to file the
 //! timer again. QUIC postpones one with almost every acknowledgement, so each exchange on a quiet
 //! connection would cost further wake-ups. The deadlines themselves are unchanged.
+//!
+//! quinn's timer interface uses the standard library's `Instant`, which `quorate_base::time`
+//! therefore exports as `StdInstant`.
 
 use std::io;
 use std::net::UdpSocket;

@@ -3,6 +3,8 @@
 //! quinn's socket always polls for writability, which costs a wakeup per sent packet, and reads
 //! until `WouldBlock`. This one does neither. No datagram is missed, because each arrival raises a
 //! new readiness event.
+//!
+//! The price is a call to a deprecated function of Tokio.
 
 use std::fmt;
 use std::io::{self, IoSliceMut};

@@ -7,6 +7,10 @@
 //! ```
 //!
 //! TLS 1.3 only, with mutual authentication, no session tickets and no early data.
+//!
+//! Deriving the certificates from the secret means that no one has to operate a certificate
+//! authority. The price is that any holder of the secret can act as any node. Certificates from PEM
+//! files are the alternative (`credentials.rs`).
 
 use std::path::Path;
 use std::sync::Arc;

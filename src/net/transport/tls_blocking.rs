@@ -2,6 +2,9 @@
 //!
 //! A server is trusted if a CA has signed its certificate, or if the operator has pinned it.
 //! Pinning allows self-signed and X.509 version 1 certificates.
+//!
+//! For HTTPS, the commands plug this client into `ureq`, which is therefore pinned to a minor
+//! version.
 
 use std::io::{self, Read, Write};
 use std::path::Path;

@@ -8,6 +8,18 @@
 //! Only a link with a resumable stream pauses; any other fails at once. Invariant: each end keeps
 //! its frames until the other has confirmed them, and resumes with the first that the other has not
 //! received. So no frame is lost or handled twice.
+//!
+//! A stream is *resumable* if both its ends have asked for that. When a link pauses, its other
+//! streams fail as usual. Streams resume here and not in QUIC, because a connection often does not
+//! outlast a stopped process (`transport/monitor.rs`). The price is a confirmation for every
+//! 32 KiB, and the memory for the unconfirmed frames.
+//!
+//! The user of a stream decides how long a pause may last. The npm package makes the connections of
+//! forwarded players resumable. It waits while the peer's life sign, a TCP port, shows that the
+//! peer is stopped or waking, or while its own process is waking
+//! (`bindings/node/src/life_sign.rs`). A dead process refuses the connection to that port at once,
+//! and an unreachable machine costs 250 ms. The seats of Rust rooms do not need resumable streams,
+//! because they keep each input until it is in a save (`api/room/relay.rs`).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -8,6 +8,18 @@
 //! ```text
 //! ByteStream ─► link (buffers, flow control) ─► frame ─► transport ─► link ─► ByteStream ◄─ Listener::accept
 //! ```
+//!
+//! # Design
+//!
+//! The streams share one QUIC stream because a connection allows only 64 by default, and has to
+//! carry thousands of players. The price is that a lost packet delays all of them. Each stream also
+//! moves at most one window in each round trip: 64 KiB, or 4 MiB if it carries the seats of Rust
+//! rooms.
+//!
+//! A link never waits to fill a packet. It sends together all that is ready when its task runs,
+//! which is most of a tick's messages for one peer. The inputs of players for one peer are several
+//! milliseconds apart, so a wait of 1 ms would cost a wake-up for each and combine only a few. The
+//! price is about one packet for each forwarded input.
 
 mod carrier;
 mod frame;
