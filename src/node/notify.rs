@@ -5,6 +5,17 @@
 //! nodes without a copy that it serves. Invariant: none of this is sent to other replicas. Each
 //! event has two channels, and `keyspace` defines the events. Source:
 //! <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
+//!
+//! While a node applies an entry, the keyspace notes what has happened to which key, if this node's
+//! flags ask for it (`data/keyspace/notifications.rs`). A `PUBLISH` in a script, or in a
+//! transaction that writes, is a command of the log entry (`data/command/publish.rs`), and its
+//! message goes into the same queue. One task sends what is in the queue to the subscribers. The
+//! queue is bounded, and whatever does not fit is counted and reported as a loss. The state counts
+//! the published messages, so a node that installs a snapshot knows how many it has missed.
+//! `net/pubsub/subscribers/announce.rs` explains how these messages are ordered with direct ones.
+//!
+//! Light nodes get the notifications that `CONFIG SET` has chosen for the whole cluster. No gateway
+//! notes events for other flags, so a node with flags of its own keeps a copy of the state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -11,6 +11,27 @@
 //!                 ▼  └───────────── server ◄── incoming peer stream              interest, gather, arrivals, wire
 //!              outbox ──► peer stream ──► the peer
 //! ```
+//!
+//! Messages bypass Raft because games send far more messages than writes, and because Redis too
+//! promises only delivery at most once. The price is that messages and writes are not ordered with
+//! each other, except for causal subscribers (`subscribers/causal.rs`). Only the messages of
+//! scripts and transactions go through the log (`subscribers/announce.rs`).
+//!
+//! # The way of a message
+//!
+//! A *peer stream* carries the messages from one node to another, in order. Each pair of replicas
+//! has one in each direction, and together they form the *mesh*.
+//!
+//! 1. A message is given to the subscribers of this node, and sent once to each other node that may
+//!    have subscribers (`publish.rs`, `interest/mod.rs`). It is encoded once for all nodes.
+//! 2. On each node, the subscribers share one copy of it (`subscribers/deliver.rs`).
+//! 3. Each subscriber has a bounded queue. When that is full, the subscription's policy decides
+//!    what happens (`subscribers/queue.rs`).
+//! 4. Losses are counted, and reported to the subscriber before its next message
+//!    (`subscribers/losses.rs`).
+//!
+//! `peers/mod.rs` explains what happens when a peer stream breaks. `datagram` has unreliable
+//! messages, and `requests` has requests that one responder answers.
 
 mod config;
 mod datagram;

@@ -2,6 +2,10 @@
 //!
 //! Consecutive messages to one channel are handled together, as a *run*. Invariant: a caller's
 //! messages keep their order, whether or not it awaits the counts.
+//!
+//! The messages of a run, such as those that a Redis pipeline sends to one channel, share their
+//! memory, one acquisition of the lock and one wait for their counts. A Redis connection goes on
+//! publishing during that wait, up to 64 KiB (`server/resp/publishing.rs`).
 
 use std::cell::LazyCell;
 use std::sync::Arc;

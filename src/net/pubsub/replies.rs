@@ -1,7 +1,12 @@
 //! Routes the next message on a reply channel to the one peer that awaits it.
 //!
-//! A caller announces its single-use reply channel before the call. The table is bounded: a reply
-//! on an evicted channel goes to all peers.
+//! Colyseus opens a new channel for the reply to each remote call that it publishes. Such a channel
+//! is used once, so pruning cannot keep the reply from going to every replica. Instead, the
+//! caller's node sends a `ReplyTo` frame before the call, if it listens to the reply channel
+//! itself. A node with a subscriber for the call then sends the next message on that channel to the
+//! caller's node only.
+//!
+//! The table is bounded: a reply on an evicted channel goes to all peers.
 
 use bytes::Bytes;
 use quorate_base::ids::NodeId;

@@ -7,6 +7,11 @@
 //!
 //! Nothing is sent again, and losses are only counted. Invariant: for one publisher and channel, no
 //! older message is delivered after a newer one.
+//!
+//! A datagram goes to each node that may have subscribers. Datagrams are numbered separately from
+//! the messages of the peer stream. Gateways pass them on to and from light nodes, and the
+//! publisher's own number keeps them in order on any path. QUIC sends datagrams before stream data,
+//! so `transport/pace.rs` keeps them from occupying a link for more than 50 ms.
 
 mod track;
 mod wire;

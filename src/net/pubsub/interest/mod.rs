@@ -1,6 +1,17 @@
 //! Tracks which peers do not need which channels. A state machine without I/O or clock.
 //!
-//! A *prune* tells a publisher to stop sending a channel, and a *graft* tells it to resume.
+//! A publisher sends a new channel to every replica. A node that has had no subscriber for
+//! `prune_after` messages of the channel answers with a *prune*, which tells the publisher to stop
+//! sending it. If the publisher is more than 25 ms away and waits for a count, the first message is
+//! enough. A *graft* tells the publisher to resume. A subscription to a pruned channel is in effect
+//! once each publisher has acknowledged the graft. A subscription to any other channel is in effect
+//! at once, and causes no traffic.
+//!
+//! The alternative would be to announce subscriptions, which would cost each change two messages
+//! for each peer, and a wait. For a short-lived channel that is more than its few messages cost.
+//! The price of pruning is up to `prune_after` unwanted messages for each publisher, channel and
+//! replica.
+//!
 //! Invariant: a message published after a subscribe has resolved reaches the subscriber, or the
 //! subscriber is told that a stream broke.
 //!
@@ -26,6 +37,10 @@
 //!
 //! Only the publisher can safely forget a prune, since it then just sends more, so it evicts when
 //! full. A subscribing node with a full table stops pruning until background grafts free space.
+//!
+//! `prunes_max` and `prunes_bytes_max` bound the tables of prunes, and the counts of unwanted
+//! messages take 256 KiB. If a graft is not acknowledged within `graft_timeout`, the stream is
+//! broken off. `tests/property` checks the invariant with random interleavings, cuts and restarts.
 
 pub(super) mod actions;
 mod peer_prunes;

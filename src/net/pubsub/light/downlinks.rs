@@ -3,6 +3,17 @@
 //! The state for one light node is a *downlink*. It outlives a broken stream, so that a stalled
 //! node still counts as a subscriber. It ends when the node has moved to another gateway, has
 //! stopped, or has lost its session.
+//!
+//! Each direction of a light node's stream queues at most `outbox_max`, and counts what it drops. A
+//! gateway also limits all its light nodes together:
+//!
+//! | total | limit | beyond the limit |
+//! |---|---|---|
+//! | queued bytes, where a message for several nodes counts once | 4 × `outbox_max` | A queue that holds 1/32 of `outbox_max` takes no more, so slow nodes lose messages first. Losses are counted. |
+//! | the same | 8 × `outbox_max` | Each queue takes 4 KiB, and 64 KiB more for control frames. |
+//! | subscriptions, and separately responders | 8 × `subscriptions_max` | The node that adds one loses its stream, and retries until there is room. Its subscribers are told of a loss. |
+//! | unanswered requests to light nodes | 8 × `requests_max` | Requests fail as busy. |
+//! | unanswered calls from light nodes | 524,288 | The gateway pauses reading. |
 
 use std::sync::Arc;
 

@@ -4,9 +4,25 @@
 //!  light node: uplink ◄── one stream ──► downlink: gateway ◄── peer streams ──► other replicas
 //! ```
 //!
-//! The gateway holds a copy of each light node's subscriptions and responders, and treats them as
-//! its own towards the other replicas. `switch.rs` explains why a change of gateway or of role
-//! loses nothing.
+//! A light node opens one stream to its gateway, and lists its subscriptions and responders there.
+//! So it never gets a message that it has not asked for. The gateway treats them as its own towards
+//! the other replicas, which go on using prunes among themselves (`interest/mod.rs`). `switch.rs`
+//! explains why a change of gateway or of role loses nothing, and `downlinks.rs` has the limits of
+//! a gateway.
+//!
+//! | call | on a light node |
+//! |---|---|
+//! | subscribe | It is in effect after one round trip to the gateway, and any grafts that the gateway needs. After `graft_timeout` without an answer, subscribers are told of a loss. |
+//! | publish, `PUBSUB` | Gateways count for their light nodes, so only replicas are asked. A message that has been counted may still be on its last hop. |
+//! | unreliable messages | Gateways pass the datagrams on. |
+//! | request | The gateway finds the responder. The request fails when the responder's stream, session or process ends. |
+//! | respond | The responder can be found once `Responder::in_effect` completes. For callers that do not await that, a search that finds none is repeated after 25 ms. |
+//! | a script that publishes | Its reply waits until the gateway has delivered its messages to this node. |
+//! | causal subscribers | No message waits, because a light node's reads are linearizable. |
+//!
+//! Gateways tell each other which light nodes they serve. While a light node has no gateway, its
+//! subscriptions and responders are unknown. No count is then complete, and no request fails with
+//! "no responders".
 
 mod barrier;
 pub(super) mod calls;

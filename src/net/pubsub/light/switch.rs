@@ -12,6 +12,17 @@
 //! current one. The barrier also brings this node's earlier messages to every replica, so its later
 //! ones cannot overtake them. If step 2 fails, subscribers are told, and what the gateway has not
 //! acknowledged is sent again.
+//!
+//! A change of gateway, a promotion and a demotion all take these steps. They last a few round
+//! trips, during which a count may include this node's subscribers twice. A stamp consists of the
+//! publisher and its number for the message, or of the message's place in the log. Receivers also
+//! use the stamps to drop the repeats after a failure. A repeated message may well have arrived
+//! before, because the gateway delays an acknowledgement by up to 2 s, so that it can share a
+//! packet with another frame.
+//!
+//! A replica that leaves or is demoted waits up to 5 s for its light nodes to move. Requests that
+//! are under way finish on the old path. They have those 5 s if the replica leaves, and otherwise
+//! 60 s.
 
 use std::sync::Arc;
 use std::time::Duration;

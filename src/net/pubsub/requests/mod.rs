@@ -9,6 +9,18 @@
 //! `pending`, `responders` and `routes` make the decisions without I/O, and this file executes
 //! them. Invariant: if an error says that a request reached no responder, it never reaches one
 //! later.
+//!
+//! A request travels on the peer stream, and its reply returns on the same stream, so whatever ends
+//! the stream also ends the request. A node finds a responder as follows:
+//!
+//! 1. It tries its own responders, then the node that answered last, and then asks all peers.
+//! 2. The request goes to the first peer that has a responder. A peer without one says so, and the
+//!    search continues.
+//! 3. The request fails with "no responders" only after this node and all linked peers have said
+//!    so.
+//!
+//! The end of a responder's process is noticed within 25 ms on the same host, by its lock file. On
+//! other hosts it is noticed when its session or its link ends.
 
 mod error;
 pub(super) mod frame;

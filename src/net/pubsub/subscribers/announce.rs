@@ -1,6 +1,16 @@
 //! Delivers messages and loss reports without sending them to peers.
 //!
-//! Those that come from log entries also reach this node's light nodes.
+//! Those that come from log entries also reach this node's light nodes. Every replica applies the
+//! entry and delivers its messages itself (`node/notify.rs`).
+//!
+//! A direct message, which travels on a peer stream, could overtake an earlier one that travels in
+//! the log. So before its next direct message to a peer, a node sends a `Behind` frame with the
+//! index of its last entry that has published something. The peer continues reading the stream when
+//! it has delivered that entry's messages, or after `causal_wait_max`.
+//!
+//! `EXEC` uses the same frame. It asks all nodes for the number of receivers while its entry is
+//! under way. If there are any, it asks again behind a `Behind` frame, so that its reply comes
+//! after the delivery.
 
 use bytes::Bytes;
 

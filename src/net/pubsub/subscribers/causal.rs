@@ -5,6 +5,9 @@
 //!                        └─ no ─► waits, no longer than causal_wait_max from its arrival ──► delivered, marked
 //! ```
 //!
+//! Each message carries a *position*: the log index of the last write that its publisher's node had
+//! answered. A *causal* subscriber gets the message after its own node has applied that index.
+//!
 //! Only the head of a queue is checked. A message waits only for its own position, and at most
 //! `causal_wait_max` from its arrival.
 

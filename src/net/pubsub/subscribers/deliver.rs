@@ -3,6 +3,10 @@
 //! All queues share one buffer for each *run* of consecutive messages to one channel, with its
 //! channel and payloads. Invariant: a queue gets a run's messages in order, and its owner is woken
 //! once.
+//!
+//! One message can therefore keep its whole run in memory. A subscriber whose policy drops messages
+//! gets its own copies of the small ones, and a Rust program that keeps a payload for long should
+//! copy it.
 
 use bytes::Bytes;
 
