@@ -6,6 +6,11 @@
 //! a message, so the seat's own task sleeps during play. Invariant: an input is kept until it is in
 //! the room's save. Each owner says how many inputs it has, and gets the rest, so an input takes
 //! effect once even if the room goes back to that save.
+//!
+//! Keeping the inputs means that a crash loses none. The price is that a join waits for a write,
+//! and that the events since the last save run twice. In the other direction, the room keeps an
+//! output, also in its saves, until the seat confirms it. A seat on a trunk does that after about
+//! 512 bytes.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -18,6 +18,9 @@ use crate::api::{Arg, Error, ErrorKind, Json, Result};
 use crate::node::Node;
 
 /// A room's players, timers and listing. All of them move with the room.
+///
+/// A room acts through its context while it handles an event. The outputs that it sends leave once
+/// that event has been handled.
 #[derive(Debug)]
 pub struct Context<R> {
     pub(super) core: RoomCore,
@@ -107,6 +110,9 @@ impl<R: Room> Context<R> {
 
     /// Ends the seat of `player`, who still receives the outputs sent so far. A player who has
     /// dropped loses the place.
+    ///
+    /// The room gets `Event::Left` without a `Dropped`. To keep the player from joining again,
+    /// refuse the join in `Room::on_auth`.
     pub fn dismiss(&mut self, player: &str) {
         self.core.dismiss(player);
     }
@@ -123,6 +129,9 @@ impl<R: Room> Context<R> {
     }
 
     /// Sets the timer `name` to fire once. This replaces a timer of the same name.
+    ///
+    /// Timers are saved, and stand still while the room is down. See "Timers" in the module's
+    /// documentation.
     pub fn after(&mut self, name: &str, delay: Duration) {
         self.core.set_timer(name, delay, false);
     }
@@ -144,9 +153,72 @@ impl<R: Room> Context<R> {
         self.core.timers.get(name).map(|timer| timer.due.saturating_sub(self.core.time()))
     }
 
-    /// Runs `work` while the room plays on. Each call leads to one
-    /// [`Event::Done`](super::Event::Done) with this `name`, also if the work fails or is cancelled
-    /// by a move or a crash. If the room finishes first, the work goes on without an event.
+    /// Runs `work` in the background, while the room plays on. Use it to ask a database or another
+    /// service.
+    ///
+    /// Each call leads to one [`Event::Done`](super::Event::Done) with this `name`, also if the
+    /// work fails or is cancelled by a move or a crash. Names may repeat. In that event,
+    /// `Context::result` returns the outcome:
+    ///
+    /// | the work | the result |
+    /// |---|---|
+    /// | returns | Its value or its error. |
+    /// | panics | An error with the code `FAILED`. The room is not affected. |
+    /// | still runs 2 s after its host has begun to hand rooms over, or at a hand-over through the store | The work is cancelled. On the next host, the result is an error with the code `INTERRUPTED`. |
+    /// | was running at the save from which the room is restored | `INTERRUPTED` too, even if the work has ended since. |
+    ///
+    /// Interrupted work may have taken effect, and an event that runs again after a crash starts
+    /// its work again. So make the work safe to repeat.
+    ///
+    /// If the room finishes first, the work goes on without an event, but a process that stops does
+    /// not wait for it. Await a write in `Room::handle` if the room must not end without it.
+    ///
+    /// ```rust
+    /// use quorate::room::{Context, Event, Join, Room};
+    ///
+    /// #[derive(Debug)]
+    /// struct BankError;
+    ///
+    /// impl From<BankError> for quorate::Error {
+    ///     fn from(error: BankError) -> Self {
+    ///         Self::game(format!("{error:?}"))
+    ///     }
+    /// }
+    ///
+    /// async fn balance(_account: &str) -> Result<u64, BankError> {
+    ///     Ok(100)
+    /// }
+    ///
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Casino {}
+    ///
+    /// impl Room for Casino {
+    ///     type Input = ();
+    ///     type Output = String;
+    ///
+    ///     async fn authenticate(join: &mut Join) -> Result<(), String> {
+    ///         match balance(join.player()).await {
+    ///             Ok(0) => Err("you have no gold".to_owned()),
+    ///             Ok(_) => Ok(()),
+    ///             Err(error) => Err(join.try_later(format!("{error:?}"))),
+    ///         }
+    ///     }
+    ///
+    ///     async fn handle(&mut self, room: &mut Context<Self>, event: Event<()>) -> quorate::Result<()> {
+    ///         match event {
+    ///             Event::Input(player, ()) => {
+    ///                 let account = player.clone();
+    ///                 room.spawn(&player, async move { Ok(balance(&account).await?) })
+    ///             }
+    ///             Event::Done(player) => match room.result::<u64>() {
+    ///                 Ok(gold) => room.send(&player, &format!("you have {gold} gold")),
+    ///                 Err(_) => room.send(&player, &"please ask again".to_owned()),
+    ///             },
+    ///             _ => Ok(()),
+    ///         }
+    ///     }
+    /// }
+    /// ```
     ///
     /// # Errors
     /// Fails if the room has 1,024 such tasks already.
@@ -182,18 +254,21 @@ impl<R: Room> Context<R> {
         Ok(())
     }
 
-    /// Saves the room after this event. The event's outputs and all later events wait for the
-    /// save, so a crash cannot undo what a player has seen of it.
+    /// Saves the room after this event. The event's outputs and all later events wait for the save,
+    /// so a crash cannot undo what a player has seen of it.
     ///
-    /// On a single machine with a store, they also wait for an upload, even a slow one. If the
-    /// store fails, the room plays on, and the node logs a warning.
+    /// On a single machine with a store, they also wait for an upload, even a slow one, so do not
+    /// call this on every tick. The room plays on without the upload, and the node logs a warning,
+    /// after 5 s if requests to the store fail, and otherwise after two minutes.
     pub const fn save(&mut self) {
         self.core.needs_durable_save = true;
         self.core.is_held = true;
     }
 
-    /// Ends the room after this event. Its players receive the event's outputs, and then its save
-    /// is deleted.
+    /// Ends the room after this event. The room is first saved as by `Context::save`, and its
+    /// players receive the event's outputs. Then all seats are closed, and the save is deleted.
+    ///
+    /// The room's id can be used again at once.
     pub fn finish(&mut self) {
         self.save();
         self.core.is_last_event = true;

@@ -9,6 +9,10 @@
 //! Invariant: a room is blamed only if no other room of its process was catching up. A host lets as
 //! many rooms catch up alone as it can without delaying the others. The rest catch up together, and
 //! alone after the next death.
+//!
+//! The marker is in the save because a process that aborts leaves no other trace on another
+//! machine. It costs two writes for each restored room, and a process that is killed for another
+//! reason while a healthy room catches up ends that room's seats.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,6 +5,10 @@
 //! save instead, and put back for a release that reads them. Invariant: a field is never put back
 //! into another object than the one that it came from. The room is always the same, but a path in it
 //! can come to mean another player or round. So a nested field lasts only while its object is unchanged.
+//!
+//! Refusing such a room instead would block each rollback, and each deploy that removes a field,
+//! and nothing tells those two cases apart. The price is that a field which is set aside keeps its
+//! old value while the other release plays.
 
 use bytes::Bytes;
 use quorate_base::ordered::{OrdMap, OrdSet};

@@ -27,6 +27,9 @@ use crate::node::Node;
 const NAME_LEN_MAX: usize = 255;
 
 /// The rooms of one kind in the whole fleet. Cheap to clone.
+///
+/// `Node::rooms` returns this handle and makes the process a host. `Rooms::client` returns it
+/// without that.
 pub struct Rooms<R> {
     kind: Arc<Kind>,
     room: PhantomData<fn() -> R>,
@@ -63,7 +66,8 @@ impl Node {
 }
 
 impl<R: Room> Rooms<R> {
-    /// Returns a handle to the rooms of `kind`, without making this process a host.
+    /// Returns a handle to the rooms of `kind`, without making this process a host. Use it, for
+    /// example, in a process that only holds sockets.
     ///
     /// # Errors
     /// Fails unless `kind` has 1 to 64 bytes and no `/`.
@@ -87,6 +91,10 @@ impl<R: Room> Rooms<R> {
 
     /// Gives `player` a seat in the room `id`, and ends any seat that the player has there,
     /// after its inputs.
+    ///
+    /// This returns once the room has saved the join. On a single machine with a store, a new
+    /// player also waits up to 2 s for an upload, without which a crash would undo the join. `Seat`
+    /// lists all errors of a join.
     ///
     /// # Errors
     /// Fails with the [code](Error::code) `NOROOM` if there is no such room, and with `FULL`, `LOCKED`
@@ -113,11 +121,65 @@ impl<R: Room> Rooms<R> {
         join(&self.kind, id, player, options).await.map(Seat::new)
     }
 
-    /// Joins the oldest room that was created with an equal `filter`, and is neither full nor
-    /// locked. If there is none, this creates one from `create`. Pass `()` for no options or filter.
+    /// Joins the oldest room that this method has created with an equal `filter`, and that is
+    /// neither full nor locked. If there is none, this creates one from `create`.
     ///
-    /// With [`Room::RECONNECTION_TIMEOUT`], a player who got a place from such a call in the last
-    /// minutes, and has lost the seat before its first input, returns to that place.
+    /// `options` and `filter` can be of any serde type. Pass `()` for none. Players who come at the
+    /// same time meet in one room, unless `Event::Created` takes 5 s or more. A room in which the
+    /// join fails with a panic is passed over.
+    ///
+    /// ```rust
+    /// use std::time::Duration;
+    ///
+    /// use quorate::room::{Context, Event, Room, Rooms, Seat};
+    ///
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Duel {}
+    ///
+    /// impl Room for Duel {
+    ///     type Input = String;
+    ///     type Output = String;
+    ///
+    ///     const MAX_CLIENTS: usize = 2;
+    ///     const RECONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+    ///     const AUTO_DISPOSE: Option<Duration> = Some(Duration::ZERO);
+    ///
+    ///     async fn on_auth(&mut self, room: &mut Context<Self>, _player: &str) -> Result<(), String> {
+    ///         let level: u32 = room.options().map_err(|error| error.to_string())?;
+    ///         if level >= 10 { Ok(()) } else { Err("duels begin at level 10".to_owned()) }
+    ///     }
+    ///
+    ///     async fn handle(&mut self, room: &mut Context<Self>, event: Event<String>) -> quorate::Result<()> {
+    ///         if matches!(event, Event::Joined(_)) && room.players().len() == 2 {
+    ///             room.lock();
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    ///
+    /// async fn find_duel(duels: &Rooms<Duel>, player: &str, level: u32) -> quorate::Result<Seat<Duel>> {
+    ///     duels.join_or_create(player, level, ("europe", "ranked"), Duel::default).await
+    /// }
+    /// ```
+    ///
+    /// # Returning players
+    ///
+    /// Keep `Seat::room_id` for a player who returns, and use `Rooms::join` then. This method leads
+    /// a player back to an earlier place only if the seat has ended and the room has saved no input
+    /// of the player. That is meant for a client that has lost its connection before it heard the
+    /// room's id. It needs [`Room::RECONNECTION_TIMEOUT`], works for six minutes, and adds a read
+    /// and a write to each search.
+    ///
+    /// # The queue
+    ///
+    /// The players of a filter wait in one queue for the whole fleet. One process runs that queue,
+    /// and another takes over if it ends. After a crash of that process, the players wait until the
+    /// cluster has detected it.
+    ///
+    /// In a rush, many rooms are created and filled at once. About half of the players stay behind,
+    /// for up to 2 s, to take the places of those whom a room refuses. A gap that remains goes to
+    /// the next player who comes. Set `Room::MAX_CLIENTS` if you can, because the queue needs a few
+    /// rounds to learn the size of rooms that only call `Context::lock`.
     ///
     /// # Errors
     /// See [`Rooms::create`] and [`Rooms::join_with`].
@@ -140,7 +202,8 @@ impl<R: Room> Rooms<R> {
     /// Has the room `id` handle `input` as [`Event::Call`](super::Event::Call), without a seat.
     /// Returns its last [reply](super::Context::reply), once the room has saved the call.
     ///
-    /// The call takes effect once, also if the room moves or its host crashes meanwhile.
+    /// The call takes effect once, also if the room moves or its host crashes meanwhile. It costs
+    /// at least two writes.
     ///
     /// # Errors
     /// Fails with the code `FAILED` if the room returns an error or panics, and otherwise as
@@ -156,6 +219,8 @@ impl<R: Room> Rooms<R> {
     }
 
     /// Returns the running rooms, sorted by id. This reads the rows of all kinds.
+    ///
+    /// Each listing is as of the room's last save. The status page shows the same rooms.
     ///
     /// # Errors
     /// Fails if the cluster does not reply.

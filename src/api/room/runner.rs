@@ -2,6 +2,9 @@
 //! has the room saved.
 //!
 //! `catch_up.rs` has its first steps after a crash, and `exit.rs` its last.
+//!
+//! A room lets other tasks run after 64 events or 1 ms. In a process that cannot keep up, the rooms
+//! therefore take turns, and each skips some of its ticks.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;

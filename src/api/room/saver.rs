@@ -2,6 +2,11 @@
 //! on.
 //!
 //! Invariants: one write is under way at a time. A state that cannot be read back replaces no save.
+//!
+//! Each room serializes its state at its own time, so that this work is spread. Its write then
+//! waits for the host's next *beat*, which comes every 50 ms, or 16 times per `SAVE_INTERVAL` if
+//! that is more often (see `host_shared.rs`). The writes of one beat share log entries. A save for
+//! which a player or the game waits is written at once.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -18,6 +18,48 @@ use crate::api::{Arg, Error, Json, Result};
 /// It follows the room to other processes, and no message is lost or repeated in a hand-over.
 /// Dropping it leaves the room, after the inputs sent so far. With [`Room::RECONNECTION_TIMEOUT`],
 /// the player keeps the place, unless you call [`Seat::leave`].
+///
+/// A seat lives in the process that holds the player's socket, so that socket stays open when the
+/// room moves.
+///
+/// # How a seat ends
+///
+/// After `Seat::leave`, `Context::dismiss` or `Context::finish`, the stream simply ends. In all
+/// other cases, the join fails or the stream's last item is an error. Its `Error::effect` is
+/// `Unknown` if inputs may have been lost. The table names each error by its `Error::code` or its
+/// `ErrorKind`.
+///
+/// | error | cause |
+/// |---|---|
+/// | code `NOROOM` | The room does not exist. |
+/// | code `FULL`, `LOCKED` | The room takes no new player. |
+/// | code `REFUSED` | `Room::authenticate` or `Room::on_auth` has refused the player. Its reason follows the code. |
+/// | code `TIMEOUT` | `Room::authenticate` has taken 10 s, or has returned `Join::try_later`. The browser client tries again. |
+/// | code `REPLACED` | The same player has joined again. |
+/// | code `FAILED` | The game has a bug. See "Bugs in the game" in the module's documentation. |
+/// | kind `Stopped` | This node is leaving the cluster. |
+/// | kind `MessagesLost` | The player reads too slowly, the seat's process was out of the cluster for `Room::SEAT_TIMEOUT`, or the cluster has lost saves of the room. |
+/// | kind `Conversion` | With the code `UNREADABLE`, the room cannot deserialize an input. Without it, the seat cannot deserialize an output, and stays open. |
+/// | kind `Unavailable` | This process has handed over through the store (see `Builder::serve`), or the room has not answered in time. |
+///
+/// A room has 15 s to answer a join, and about 40 s to answer a seat. If you have raised
+/// `Room::EVENT_TIMEOUT`, a seat waits 10 s longer than that. During an outage of a fleet with one
+/// or two voters, seats wait five minutes, because their players would be no better off in another
+/// process.
+///
+/// # Reconnection
+///
+/// A seat ends when its own process stops. `Node::leave` first gives the rooms 5 s to save the last
+/// inputs of that process's seats. The client then connects to another process, and joins the same
+/// room under the same name.
+///
+/// With `Room::RECONNECTION_TIMEOUT`, the player keeps the place meanwhile, also in a full or
+/// locked room. The room gets `Dropped`, and then `Reconnected` or `Left`. Outputs in between are
+/// not kept, so send the whole state in `Reconnected`. Only `Seat::leave` and `Context::dismiss`
+/// lead straight to `Left`. Without that constant, the room sees `Left` and `Joined`.
+///
+/// A client loses no input and repeats none if it keeps its unsaved inputs, and after each join
+/// sends those that `Seat::saved_inputs` does not count. `CLIENT_JS` does that.
 #[derive(Debug)]
 pub struct Seat<R> {
     pub(super) raw_seat: RawSeat,

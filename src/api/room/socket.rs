@@ -26,6 +26,69 @@ use crate::api::error::Blame;
 use crate::api::{Error, ErrorKind, Result};
 
 /// The source of a JavaScript module for browsers and Node.js, which talks to [`serve`].
+///
+/// Serve it as a script. The client reconnects when its socket closes, and resends the inputs that
+/// the room has not saved.
+///
+/// ```js
+/// import { connect } from "/quorate.js";
+///
+/// const room = connect("/play?token=…", {
+///   onOutput: (output) => console.log(output),
+///   onLeave: (error) => console.log(error ? error.message : "the match is over"),
+/// });
+/// room.send({ column: 3 });
+/// ```
+///
+/// `connect` returns an object with the methods `send(input)` and `leave()`. It takes these
+/// options:
+///
+/// | option | meaning |
+/// |---|---|
+/// | `onOutput(output)` | Is called for each output of the room. |
+/// | `onJoin(roomId)` | Is called after the join, and again after each reconnection. |
+/// | `onDrop()` | Is called when the socket has closed and the client begins to reconnect. |
+/// | `onError(error)` | Is called when the room has skipped or lost inputs, or has failed. The client continues. By default, the error is logged. |
+/// | `onLeave(error)` | Is the last call. After a normal end, there is no error. |
+/// | `timeoutMs` | How long the client tries to connect. The default is five minutes. |
+///
+/// `send` throws for an input over 256 KiB, while 4 MiB of inputs are unsaved, and after the seat
+/// has ended. If your WebSocket server has a lower limit on messages, a larger input ends the
+/// client with `BROKEN`.
+///
+/// # Reconnection
+///
+/// When the client reconnects, it adds the parameter `room` to the URL. Your route must then join
+/// that room, as the same player. Set `Room::RECONNECTION_TIMEOUT`, or each reconnection is a new
+/// join, which a full or locked room refuses. To survive a reload of the page, keep the id from
+/// `onJoin` in `sessionStorage`, and put it into the URL as `room`.
+///
+/// The client also reconnects when the server has been silent for 12 s, and after an input that the
+/// room cannot read. It skips that input, and reports it to `onError`. A player who is offline
+/// misses the room's last outputs, and gets `NOROOM` after the room has finished.
+///
+/// If the whole room fails, or a return to it fails, the client calls `onError` and tries again
+/// every 5 to 20 s until `timeoutMs`, so that a fix or a rollback saves the match. When the whole
+/// room has failed, the client drops its unsaved inputs, which may be the cause, and it gives up at
+/// the fifth such failure. The timers of the fixed room do not wait for these tries, so pause the
+/// match in `Event::Dropped`.
+///
+/// A store lags behind the saves, so a crash of your only container can undo inputs that were
+/// saved. The client keeps the last 2,048 saved inputs, up to 1 MiB, and sends them again. If that
+/// is not enough, or the room has forgotten the player (see `Seat::saved_inputs`), the player plays
+/// on from the room's state, and `onError` gets the code `UNDONE`.
+///
+/// # Error codes
+///
+/// Besides the codes that `Seat` lists, the error that `onLeave` gets can have one of these as its
+/// `code`:
+///
+/// | code | cause |
+/// |---|---|
+/// | `TIMEOUT` | No connection has succeeded for `timeoutMs`. |
+/// | `BROKEN` | Three sockets have broken during the same join or unsaved input, which may be what ends your processes. This can also hit another player whose processes die at just those moments. |
+/// | `LOST` | The room counts more inputs than this client has sent, as when the player has also used another tab. |
+/// | `INVALID` | The server has refused the request or a message, such as a name that is too long. |
 pub const CLIENT_JS: &str = include_str!("client.js");
 
 /// A socket that takes no message for this long is given up.
@@ -92,6 +155,33 @@ enum Next {
 ///
 /// The other end is [`CLIENT_JS`], which reconnects when this process ends, and loses no input. A
 /// socket that closes drops the seat.
+///
+/// `socket` can be any `Stream` and `Sink` of text. In the repository,
+/// `examples/four-in-a-row/src/web.rs` adapts a WebSocket of axum.
+///
+/// # Protocol
+///
+/// You need this only to write a client in another language. Each message is JSON. Ignore fields
+/// that you do not know.
+///
+/// | from | message | meaning |
+/// |---|---|---|
+/// | client | `{"input": …}`, `"leave"` | An input, or the wish to leave. Send them only after `joined`. |
+/// | server | `{"joined": {"roomId": "7", "saved": 3}}` | The first message after a successful join. The room has saved the player's first `saved` inputs, so send the later ones again. After a crash, the count can be lower than an earlier one. |
+/// | server | `{"output": …}` | An output. |
+/// | server | `{"saved": 4}` | The number of saved inputs. It also comes every 5 s as a heartbeat. |
+/// | server | `{"end": {"code": …, "error": …, "retry": true}}` | The last message. `error` is `null` after a normal end, and `code` is `null` unless the error has one. If `retry` is true, connect again. With `"later": true`, another release of the game may accept the player. |
+///
+/// The following are optional. They keep the inputs of all players in order after a crash. Times
+/// are microseconds of the room's clock. Send these messages only if `joined` came with `at`.
+///
+/// | from | field or message | meaning |
+/// |---|---|---|
+/// | server | `"at": TIME` | The present time, beside `joined`, `output` or `saved`. |
+/// | server | `"arrivals": [TIME, …]` | When each `input` since the server's last message has arrived. |
+/// | server | `"known": true`, in `joined` | The room remembers an earlier seat of the player. |
+/// | client | `{"resent": [TIME, INPUT]}` | An input from before this socket, with the time of its arrival or an estimate. |
+/// | client | `{"caughtUp": TIME}` | Follows the resent inputs after each `joined`, with the time of the last output, or 0. |
 ///
 /// # Errors
 /// Returns the error of the join or of the seat, or fails if the client breaks the protocol or reads

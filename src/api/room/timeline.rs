@@ -9,6 +9,24 @@
 //!
 //! Invariant: until the replay has ended, the timers keep the times that they had before the stop,
 //! and a save is stamped with such a time.
+//!
+//! A dead host cannot say when it stopped. A restored room therefore takes the latest of these
+//! times as the moment of the stop:
+//!
+//! | evidence | when it exists |
+//! |---|---|
+//! | the time of the save | always, except in a save of release 0.6 |
+//! | the start of the event that failed | after a panic in an input, a call or a join |
+//! | when a seat got its last output | if that output is newer than the save |
+//! | when a returning client says that it got its last output (`reconnect_wait.rs`) | up to 5 s after the next save was due |
+//! | when a seat queued an input | if the room has a tick, and its next save was not yet due |
+//!
+//! Up to that moment, timers and resent inputs run in the order of their times, and a timer that is
+//! set meanwhile counts from the time of its event. Then the rest of the downtime is added to all
+//! timers.
+//!
+//! A room that only waits for a timer leaves no such evidence. It is therefore saved again after a
+//! fifth of the time that its next timer has left, but at least 2 s and at most 60 s later.
 
 use std::time::Duration;
 

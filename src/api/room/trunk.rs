@@ -6,6 +6,14 @@
 //!
 //! Invariants: reading never waits for a room or a player. Each channel bounds what it has in the
 //! buffer, and a congested trunk takes no new channel. When the task ends, all channels close.
+//!
+//! The seats share a stream so that a broadcast crosses the network once. Each further seat that
+//! gets an output adds about 10 bytes. The stream's window is 4 MiB, and reading need not wait
+//! because each seat has limits of its own. Sharing has two costs. The frames are in one queue, so
+//! a large output delays the other seats for as long as it takes to send. And a trunk with 64 or
+//! more seats pauses for 1 to 2 ms after each write, so that messages share packets.
+//!
+//! Where each seat needs its own stream, one node can open 16,384 of those to another.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};

@@ -4,6 +4,10 @@
 //! One `matchmaker` for each filter reads it, and tells the players in its `queue` which room to
 //! join or create. Invariant: only the room decides who may join. So a matchmaker that is wrong or
 //! ends costs a player another attempt, and never overfills a room.
+//!
+//! One process gives out a filter's places from its memory, because players who chose for
+//! themselves would all try the same room. The price is a claim for each filter in use. If that
+//! process crashes, the filter's players also wait until the cluster detects it.
 
 mod matchmaker;
 mod protocol;

@@ -7,6 +7,11 @@
 //!
 //! Invariant: whatever `serde_json` can write has exactly its bytes here. A save stores the notes
 //! apart, so a release that knows no notes reads all that it could have saved itself.
+//!
+//! States and messages are JSON because two releases of a game meet in a deploy, and a format
+//! without field names would misread a changed type. Each save is also read back before it is
+//! stored. The price is CPU time, a serializer of our own, and that messages, which have no notes,
+//! cannot carry NaN.
 
 mod migration;
 mod notes;
