@@ -27,6 +27,10 @@ use crate::server::{Ports, Tls};
 /// | a configuration with seeds, a secret or a data folder | the cluster that it describes |
 /// | [`Builder::alone`] | no other node |
 ///
+/// A game server ends the chain with `Builder::serve`, which also handles signals, health checks
+/// and deploys, or with `Builder::run` if it has no HTTP server. A program with its own tokio
+/// runtime calls `Builder::start`, and a synchronous one `Builder::start_blocking`.
+///
 /// ```no_run
 /// # async fn example() -> quorate::Result<()> {
 /// let node = quorate::Node::builder()
@@ -38,6 +42,12 @@ use crate::server::{Ports, Tls};
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Logging
+///
+/// quorate logs through `tracing`. Install a subscriber with the filter
+/// `info,openraft=error,openraft::raft=off,chitchat=warn`. Without that filter, the Raft library
+/// logs every heartbeat.
 #[derive(Clone, Debug, Default)]
 #[must_use = "no node runs before `start`"]
 pub struct Builder {
@@ -178,11 +188,22 @@ impl Builder {
     /// Starts the node and waits until it is ready.
     ///
     /// A fleet node waits until it finds its peers, and reports the reason in its log and status
-    /// page. Stop the node with [`Node::leave`], which also closes its ports.
+    /// page. Call [`Node::leave`] before the process exits, also at SIGTERM. That stops the node
+    /// and closes its ports. Dropping the node does not stop it.
     ///
-    /// On a multi-threaded runtime, the node and its rooms get their own threads, and the node
-    /// leaves when that runtime shuts down, as when `main` fails. On a current-thread runtime,
-    /// everything shares the caller's thread and its clock.
+    /// Use tokio's multi-threaded runtime, with any number of workers. The node and its rooms then
+    /// get their own threads, as described at `Builder::run`, and the node leaves when that runtime
+    /// shuts down, as when `main` fails. In such a leave, rooms get only 1 s to move, and the
+    /// others are saved for a later process.
+    ///
+    /// On a current-thread runtime, as in `#[tokio::test]`, everything shares the caller's thread
+    /// and its clock. A long script or a room that blocks then stops everything else, and the node
+    /// does not leave by itself.
+    ///
+    /// Like `Builder::serve`, this warns if the next deploy would lose matches, and the node hands
+    /// over through the store when a new container asks for that. But the program must handle
+    /// SIGTERM, `Node::stopped` and the health check (`Node::health`) itself, and `Node::leave`
+    /// knows no grace period.
     ///
     /// # Errors
     /// Returns [`ErrorKind::Config`] if an option, file or port is unusable, and

@@ -2,6 +2,10 @@
 //!
 //! Invariant: the node does not outlive that runtime. Its shutdown, as at the end of `main`, waits
 //! for the node's leave.
+//!
+//! A runtime that shuts down drops its async tasks, and then waits for its blocking ones. So one
+//! task of each kind is spawned on the program's runtime. The drop of the async one tells the node
+//! that the program has ended, and the blocking one holds the shutdown up until the node has left.
 
 use futures_util::FutureExt;
 use quorate_base::task;
@@ -17,7 +21,6 @@ use crate::node::Node;
 pub(in crate::api) async fn start(builder: Builder) -> Result<Node> {
     let threads = threads()?;
     let program = Handle::current();
-    // A runtime that shuts down drops its async tasks, and waits for its blocking ones.
     let (mut program_runs, program_end) = oneshot::channel::<()>();
     let (node_runs, node_end) = oneshot::channel::<()>();
     task::spawn(async move { program_runs.closed().await });

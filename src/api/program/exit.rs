@@ -1,4 +1,8 @@
 //! The last work of a game, and the leave of a program that has already ended.
+//!
+//! A program has ended when the closure of `Builder::run` fails, or when its own runtime shuts
+//! down. Its rooms then get 1 s to move. The leave as a whole has no time limit, but it is given up
+//! once requests to the store have failed for 5 s.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -71,6 +75,9 @@ impl Node {
     /// Runs `work` when this node begins to leave, while it still serves. Use it to save what is
     /// not in a room. The leave waits for it, in [`Builder::run`](crate::Builder::run) until
     /// shortly before the grace period ends.
+    ///
+    /// After a hand-over through the store (see `Builder::serve`), `work` can no longer write to
+    /// the cluster. Sockets without a seat then stay open until the process ends.
     pub fn on_leave(&self, work: impl Future<Output = ()> + Send + 'static) {
         run_on_leave(self, Box::pin(work));
     }

@@ -8,6 +8,11 @@
 //! | `exit.rs` | the game's last work, and the leave of a program that has ended |
 //!
 //! `src/base/task/threads.rs` has the threads, and `src/node/hosting` what Node.js uses too.
+//!
+//! The node has its own runtime, and the rooms run on a pool that replaces blocked threads. A tokio
+//! runtime cannot grow, so on one CPU a game's endless loop would otherwise stop the node and every
+//! room. The price is that calls and messages cross threads, and that the threads last as long as
+//! the process.
 
 pub(super) mod embedded;
 pub(super) mod exit;

@@ -2,6 +2,10 @@
 //!
 //! The game's future runs on the caller's thread. Invariant: signals and the leave are handled on
 //! the node's threads, so they need nothing of a game that hangs.
+//!
+//! `serve` owns the game's HTTP server so that a game cannot forget `/__ready`, and so that the
+//! node knows when the game listens. The price is that the bounds of `Routes` name two of axum's
+//! types.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -43,6 +47,10 @@ impl Builder {
     /// `Router` of axum. They are served at `address`, together with the health check `/__ready`.
     /// The variable `PORT`, which most hosts set, replaces the port of `address`.
     ///
+    /// The routes can be any tower service that cannot fail. The port speaks HTTP/1 without TLS,
+    /// which is what a hosting platform's proxy expects. Start the program directly, and not
+    /// through a script, so that it gets the platform's signal.
+    ///
     /// ```no_run
     /// use axum::{Router, routing::get};
     ///
@@ -53,6 +61,42 @@ impl Builder {
     ///     })
     /// }
     /// ```
+    ///
+    /// # The life of the process
+    ///
+    /// | when | what `serve` does |
+    /// |---|---|
+    /// | The process starts. | It joins the cluster, runs `setup`, lets the node take its vote, and then opens the port. A crash in `setup` therefore cannot halt the other processes. It warns if the next deploy would lose matches. |
+    /// | The platform asks for `/__ready`. | It answers, before any route of yours. |
+    /// | SIGTERM or SIGINT arrives. | It moves the rooms, ends the seats so that their clients reconnect, waits up to 5 s for HTTP requests in flight, leaves the cluster, and returns `Ok`. |
+    /// | The grace period is nearly over. | It saves the rooms that have not moved. They continue when a process can read them. |
+    /// | A new container asks for the store. | It saves all rooms there, and ends the seats. Joins fail with `ErrorKind::Unavailable`, at which the browser client tries again. If the new container fails, the rooms come back. |
+    /// | `setup` fails or panics. | It saves the rooms and leaves the cluster, which gives the old release its vote or the store back. Then it passes the error or the panic on. |
+    /// | The node fails. | It returns an error, so that the platform restarts the process. |
+    ///
+    /// Where the old and the new container of a deploy cannot reach each other, they *hand over
+    /// through the store*: the old one writes its state to the store, such as a bucket, and stops
+    /// serving, and the new one continues from there.
+    ///
+    /// **Keep `setup` short.** In such a deploy, the old container has handed over before `setup`
+    /// runs, so all players wait for it. Load files and check settings before you call `serve`, and
+    /// let your database pool connect lazily.
+    ///
+    /// # A release that cannot read the saves
+    ///
+    /// After an incompatible change to a room's type, the log names a room and the cause. The rest
+    /// depends on the deploy:
+    ///
+    /// | the old container | what happens |
+    /// |---|---|
+    /// | hands over through the store, and one of those rooms has players | `Node::rooms` waits inside `setup`, so the port stays closed and the platform's health check fails. The old container takes over again, and its matches continue after about 25 s. |
+    /// | reaches the new one, or has stopped before it | The new release becomes ready. Once the old container has ended, those rooms wait, and their clients try for five minutes, so roll back in that time. |
+    ///
+    /// A release that waits in `Node::rooms` starts when the old container ends, or has not taken
+    /// over within 40 s. To give the matches up on purpose, stop the old container, or rename the
+    /// kind of room. Kinds that `setup` has opened before the wait run on the new release
+    /// meanwhile, so the old release must be able to read their saves, as in any rollback. With
+    /// `Builder::run` and `Builder::start`, there is no such wait.
     ///
     /// # Errors
     /// Fails like [`Builder::run`], or if the port cannot be opened.
@@ -88,6 +132,57 @@ impl Builder {
     /// After a signal, `game` goes on while the rooms move, and is dropped when the node has left.
     /// Rooms that have not moved shortly before the host's grace period ends are saved for a later
     /// process. If `game` blocks its thread for 5 s after the leave, the process exits with code 1.
+    ///
+    /// Use this in place of `Builder::serve` if the game has another kind of server. Answer the
+    /// platform's health check from `Node::health`.
+    ///
+    /// ```rust,no_run
+    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     quorate::Node::builder().cluster("my-game").run(async |node| {
+    ///         let listener = tokio::net::TcpListener::bind("0.0.0.0:2567").await?;
+    ///         loop {
+    ///             let (_socket, peer) = listener.accept().await?;
+    ///             println!("{peer} has connected; this process is {}", node.health().text());
+    ///         }
+    ///     })
+    /// }
+    /// ```
+    ///
+    /// # Shutdown
+    ///
+    /// The *grace period* is the time between the platform's signal and its kill. quorate knows
+    /// that of Railway, Render, Heroku, Cloud Run and PM2. Elsewhere, or if you have raised
+    /// Render's, set `QUORATE_GRACE_SECONDS`. Rooms get all of it but the last 8 s to move, and at
+    /// least half. If it is unknown, they get 12 s. To save something that is not in a room, use
+    /// `Node::on_leave`.
+    ///
+    /// A hand-over and an exit wait for each room that is saving, and for slow uploads. They give
+    /// up, with an error in the log, only in these cases:
+    ///
+    /// | cause | what is left behind |
+    /// |---|---|
+    /// | One event has run for 5 s, in a hand-over through the store, at the end of the grace period, or after `game` has failed. | That room continues from its last save, and its clients send their inputs again. |
+    /// | The cluster has had no leader for 10 s. | The remaining rooms continue from their last saves. |
+    /// | After `game` has failed, requests to the store have failed for 5 s. | The process ends as in a crash, so that the platform can restart it. |
+    ///
+    /// In a fleet, an exit also waits for as long as the other nodes need this node's vote or its
+    /// copy of the data, and the log says why. That holds after a failure of `game` too.
+    ///
+    /// A second signal, more than a second after the first, ends the leave with an error, and can
+    /// lose as much as a crash. SIGHUP, `std::process::exit`, `panic = "abort"` and a stack
+    /// overflow run no more code, so they count as crashes.
+    ///
+    /// # Threads
+    ///
+    /// | threads | what they run | if the game blocks one |
+    /// |---|---|---|
+    /// | `quorate` | the node | No code of the game runs there. |
+    /// | `quorate-rooms` | rooms and singletons | Another thread replaces it within about 0.1 s, up to 256 times. After 5 s, the log names the room. |
+    /// | tokio's workers | your routes and sockets | It is not replaced, so use `spawn_blocking` for long work. If all are blocked, the log says so after 5 s, and the node fails after 45 s. With `Builder::start`, the only node of a cluster does not fail. |
+    /// | `quorate-game` | the rooms' timers, and what a room passes to `tokio::spawn` | The same as for tokio's workers. Use `Context::spawn`, which runs on the rooms' threads. |
+    ///
+    /// Rooms and routes each get a thread for each CPU, and the node gets half as many, rounded up.
+    /// `TOKIO_WORKER_THREADS` replaces the number of CPUs.
     ///
     /// # Errors
     /// Returns the error of `game` or of [`Builder::start`]. Also fails in an async context, if the
