@@ -14,6 +14,8 @@ use super::{Error, Json, Result};
 
 /// A single command argument, such as a key, field or value. Implemented for strings, bytes,
 /// numbers, `bool` and [`Json`].
+///
+/// `u8` is not supported as a number, because `Vec<u8>` stands for one byte string.
 pub trait Arg {
     /// Encodes the argument as bytes.
     ///

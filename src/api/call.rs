@@ -1,6 +1,10 @@
 //! A typed call that has not been sent yet.
 //!
 //! Invariant: an error reply is never converted to a value.
+//!
+//! A call is a value that is parsed from Redis' words. One set of methods therefore serves awaits,
+//! transactions and tick loops, under the same limits as the Redis port. The price is some
+//! allocations, and numbers that are printed and parsed again.
 
 use std::fmt;
 

@@ -15,8 +15,12 @@ use crate::node::{Consistency, Node};
 
 /// The shared state and messages of a cluster, with Redis' commands as typed calls. Cheap to clone.
 ///
-/// Each command method returns a [`Call`]. Reads are linearizable. Use [`Db::call`] for commands
-/// without a method.
+/// Each command method returns a [`Call`]. Use [`Db::call`] for commands without a method. `Arg`
+/// and `FromValue` list the types of arguments and results.
+///
+/// Reads are linearizable: they see every write that has completed on any node. Written data
+/// outlives this process. `Db::bound`, `Db::local` and `Db::select` return handles with the same
+/// methods that behave differently.
 ///
 /// ```no_run
 /// # async fn example(node: quorate::Node) -> quorate::Result<()> {

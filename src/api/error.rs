@@ -1,6 +1,10 @@
 //! The error type of the typed API.
 //!
 //! Invariant: the effect is [`Effect::None`] only if that is certain.
+//!
+//! A game's errors convert into this type, because an error type of its own would be an associated
+//! type of `Room`. That cannot have a default, so it would break every released game. The price is
+//! a `From` or a `map_err` for each further type.
 
 use std::fmt::Display;
 
@@ -16,6 +20,9 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The error of a call, including whether it took effect. Errors of claims, requests and byte
 /// streams convert into it.
+///
+/// A command that the cluster refuses is an error too. `Error::kind` says what went wrong, and
+/// `Error::code` returns the Redis error code. Check `Error::effect` before you retry a write.
 ///
 /// ```no_run
 /// # async fn example(db: quorate::Db) {
@@ -74,6 +81,9 @@ pub enum ErrorKind {
 #[non_exhaustive]
 pub enum Effect {
     /// The call had no effect, and is safe to retry.
+    ///
+    /// Examples are an invalid argument, a refused command, any failed read, and a cluster without
+    /// a leader.
     None,
     /// The call may have taken effect: it timed out, or a script failed after it may have written.
     Unknown,
@@ -109,6 +119,9 @@ impl Error {
 
     /// Wraps an error of the game, so that a room or a singleton can return it. Use it with
     /// `map_err`, or to implement `From` for your own type. Its effect is unknown.
+    ///
+    /// `?` already converts `anyhow::Error`, `Box<dyn Error>`, and the errors of I/O, JSON and
+    /// parsing numbers. For any other type, write `.map_err(quorate::Error::game)?`.
     pub fn game(error: impl Display) -> Self {
         Self::new(ErrorKind::Game, format_args!("{error:#}")).with_effect(Effect::Unknown)
     }

@@ -59,6 +59,51 @@ pub enum Change<V = Bytes, F = String> {
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # What a follower sees
+///
+/// - **Every change, whatever caused it:** commands, transactions, scripts, expiry, eviction,
+///   `RENAME`, `RESTORE`, flushes, and bound state that is removed or restored.
+/// - **The net effect of each write.** If a command, transaction or script leaves a field's value
+///   unchanged, the field is not reported.
+/// - **The changes of one write together.** After the last of them, your copy equals a state that
+///   the key really had. `Follower::is_mid_write` is true until then.
+/// - **A missing key as empty.** A key that gets another type later also counts as empty.
+/// - **An expired field when the cluster removes it.** That can be slightly after reads have
+///   stopped returning it.
+///
+/// The error for a change that cannot be converted names the field. A snapshot omits such fields,
+/// and is followed by one error.
+///
+/// While its process is cut off from the cluster, a follower just waits, and the node reports
+/// `halted`. The follower catches up afterwards. Only `Db::follow` itself can time out.
+///
+/// # New snapshots
+///
+/// A snapshot can arrive at any time, so always replace your copy when you get one. To find out
+/// what has changed in the meantime, compare the two. The snapshot is never older than your copy,
+/// unless the cluster itself has lost writes.
+///
+/// Some of the causes concern *light nodes*. These keep no copy of the cluster's data, and follow a
+/// key through a node that does, their *gateway*.
+///
+/// | cause | details |
+/// |---|---|
+/// | Your code reads too slowly. | More than 4 MiB of changes are queued on the node that serves the follower. Each change counts as its field and value plus 96 bytes. |
+/// | A large key is created, deleted or replaced at once. | One entry of the replication log does that to more than 16,384 followed fields, counting both old and new ones. |
+/// | The node skips part of the replication log. | This happens after a long network outage, a recovery or a split. |
+/// | The node's role changes. | On a light node, a new gateway, connection or session has the same effect. |
+/// | The gateway is shutting down. | The light node then reads the whole key twice a second, and delivers a snapshot if it has changed. |
+///
+/// # Cost
+///
+/// Following causes no writes, and does not make a light node keep a copy of the cluster's data. A
+/// change costs the same in a hash of any size, and a snapshot costs as much as `HGETALL`. A node
+/// that serves followers does one extra lookup for each written key, to see whether it is followed.
+///
+/// Follow a key once in each process, and pass the changes on to your players. On a light node,
+/// every follower has its own byte stream to the gateway, which carries up to 64 KiB per round
+/// trip.
 pub struct Follower<V = Bytes, F = String> {
     /// `None` once the stream has ended.
     node: Option<Node>,
@@ -72,9 +117,29 @@ pub struct Follower<V = Bytes, F = String> {
 
 /// # Following
 impl Db {
-    /// Follows a hash whose values are `V`, or a set with `V = ()`. A missing key is empty.
+    /// Follows a hash whose values are `V`, or a set with `V = ()`. Use it to keep a local copy of
+    /// the key up to date without polling.
     ///
-    /// The first snapshot includes every write that was acknowledged before this call.
+    /// Following starts when this call returns, and stops when the stream is dropped or the node
+    /// leaves. The first snapshot includes every write that was acknowledged before this call. A
+    /// missing key is empty. `Follower` describes what the stream delivers.
+    ///
+    /// ```rust
+    /// use quorate::Change;
+    ///
+    /// async fn watch_players(db: quorate::Db) -> quorate::Result<()> {
+    ///     let mut online = db.follow::<String>("online").await?;
+    ///     while let Some(change) = online.next().await {
+    ///         match change? {
+    ///             Change::Snapshot(all) => println!("{} players", all.len()),
+    ///             Change::Set { field, value } => println!("{field} is in {value}"),
+    ///             Change::Removed { field } => println!("{field} has left"),
+    ///             _ => {}
+    ///         }
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// # Errors
     /// Fails with `WRONGTYPE` if the key holds another type, and otherwise as a read does.

@@ -30,6 +30,23 @@ impl Node {
     /// A stalled or cut-off process runs on until it learns of its loss, but cannot save. Use
     /// [`Claim::epoch`] to protect other stores.
     ///
+    /// Until that process learns of its loss, the task can run in two processes.
+    ///
+    /// ```rust
+    /// fn example(node: quorate::Node) -> quorate::Result<()> {
+    ///     let db = node.db();
+    ///     node.singleton("seasons", move |_claim| {
+    ///         let db = db.clone();
+    ///         async move {
+    ///             loop {
+    ///                 tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    ///                 db.publish("season", "tick").await?;
+    ///             }
+    ///         }
+    ///     })
+    /// }
+    /// ```
+    ///
     /// # Errors
     /// Fails if `name` exceeds `cluster.key_max`.
     pub fn singleton<F>(

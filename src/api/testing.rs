@@ -17,7 +17,8 @@
 //! ```
 //!
 //! Under `#[tokio::test(start_paused = true)]`, which needs Tokio's feature `test-util`, the clock
-//! skips each wait. `docs/guides/testing-your-game.md` in the repository is the guide.
+//! skips ahead whenever all tasks are waiting. Leave that option out if your test uses real
+//! sockets. `docs/testing/your-game.md` in the repository is the guide.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -74,6 +75,9 @@ impl FleetBuilder {
 
     /// Starts 1 to 64 machines with one node each, and waits until they have
     /// [settled](Fleet::settle).
+    ///
+    /// That takes a few seconds of the runtime's clock. With two machines it takes about 10 s
+    /// longer, because the second node of a fleet waits that long before it becomes a voter.
     ///
     /// # Errors
     /// Returns [`ErrorKind::Config`] if a setting or the folder for temporary files is unusable,
@@ -253,6 +257,8 @@ impl Fleet {
     ///
     /// This does not wait until the node is ready, because that may need other machines to restart
     /// first. [`Fleet::settle`] waits.
+    ///
+    /// The new node finds the journal that the previous one left on that machine.
     ///
     /// # Errors
     /// Fails if the node cannot start.

@@ -30,6 +30,9 @@ const BATCH_MAX: usize = 4096;
 /// and runtime; dropping it finishes the queued calls and leaves the cluster. For an existing node,
 /// use [`TickHandle::new`].
 ///
+/// Start a call with `TickHandle::send`, and poll for its result with `Pending::try_take`. Neither
+/// blocks, so a tick never waits for the network.
+///
 /// ```no_run
 /// # fn main() -> quorate::Result<()> {
 /// let cluster = quorate::Node::builder().cluster("my-game").start_blocking()?;

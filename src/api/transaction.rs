@@ -28,6 +28,8 @@ pub trait Calls {
 
 /// Keys that must stay unchanged for a transaction to take effect. Created by [`Db::watch`].
 ///
+/// This corresponds to Redis' `WATCH`.
+///
 /// ```no_run
 /// # async fn buy(db: quorate::Db) -> quorate::Result<bool> {
 /// loop {

@@ -48,6 +48,10 @@ pub struct Json<T>(pub T);
 
 /// A type that a reply can be converted to: text, bytes, numbers, `bool`, [`Json`], and options,
 /// tuples and collections of these. `()` accepts any reply, and [`Value`] keeps it unchanged.
+///
+/// Conversions are strict: a reply that does not fit the requested type is an error. Numbers are
+/// never rounded, and a reply that can be nil needs an `Option`. `u8` is not supported as a number,
+/// because `Vec<u8>` stands for one byte string.
 pub trait FromValue: Sized + Send + 'static {
     /// Number of items of a flat array that make up one value of this type.
     #[doc(hidden)]

@@ -36,6 +36,9 @@ use crate::node::{Interrupt, Node};
 /// `SETEX`, `DEL`, `EXPIRE`, `HSET`, `HDEL`, `SADD`, `SREM`) are then retried and return the last
 /// attempt's reply, so `hset` may return `false` for a field it created. Other writes fail with
 /// [`Error::Unknown`].
+///
+/// Colyseus' remote calls are treated specially. A reply on an `ipc:…` topic does not reach
+/// subscribers on nodes other than the caller's and the responder's.
 #[derive(Clone, Debug)]
 pub struct ClusterPresence {
     inner: Arc<Inner>,

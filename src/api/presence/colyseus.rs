@@ -5,6 +5,11 @@
 //! tracks the pending calls and answers with an error instead of that timeout. Invariant: the error
 //! is given only when every peer has reported no subscriber for the target, never for a slow or
 //! stalled process. Source: `@colyseus/core` 0.16 to 0.18, `IPC.ts`.
+//!
+//! A call fails at once if every peer has answered and no process subscribes to its target.
+//! Otherwise its receiver is asked ten times a second whether it still listens. All peers are asked
+//! only once it no longer does: at once if it has left the cluster, and otherwise at most twice a
+//! second. A silent peer or a broken link does not count as an answer.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,8 +1,44 @@
 //! The presence of game servers: shared state, messages, and the listing of game rooms.
 //!
-//! Provides [`Presence`], its subscriptions and the matchmaking [`driver`]. Each has three
-//! implementations: in-process, on a [`Node`](crate::node::Node), and against a Redis server. All
-//! reply as Redis does, so switching takes one line.
+//! [`Presence`] gives a Rust server the methods of Colyseus' presence, for shared data and pub/sub,
+//! and the matchmaking [`driver`] lists its rooms. Use them if the same code should run with
+//! quorate, with Redis, or in a single process. Otherwise, start with `Db`.
+//!
+//! ```rust
+//! use quorate::presence::{ClusterPresence, Error, Leaderboard, Presence};
+//!
+//! async fn play(node: quorate::Node) -> Result<(), Error> {
+//!     let presence = ClusterPresence::new(node);
+//!     let lobby = presence.subscribe("$lobby").await?; // from now on, from every process
+//!     presence.bound().set("process:1", "here".into()).await?; // removed when this process ends
+//!     presence.publish("$lobby", "r1,0".into()).await?;
+//!     let news = lobby.next().await.and_then(|news| news.payload());
+//!     presence.zincrby("wins", "bob".into(), 3.0).await?;
+//!     let best = presence.zrevrange("wins", 0, 9).await?; // ranks cost O(log n)
+//!     Ok(())
+//! }
+//! ```
+//!
+//! There are three implementations. All reply as Redis does, so switching takes one line.
+//!
+//! | implementation | keeps the data in |
+//! |---|---|
+//! | `ClusterPresence` | the cluster of a [`Node`](crate::node::Node) |
+//! | `LocalPresence` | this process only |
+//! | `RedisPresence`, with the Cargo feature `redis` | a Redis or a Redis Cluster |
+//!
+//! For a matchmaking queue, add the players to a sorted set through `ClusterPresence::bound`, and
+//! take them out with `Leaderboard::bzpopmin`. The entries are then bound to the process that added
+//! them, so the players of a crashed process leave the queue automatically.
+//!
+//! # Errors and ordering
+//!
+//! While the cluster has no leader, calls are retried for `Config::patience` (10 s). If
+//! `Error::effect_is_none` is true, a failed call has changed nothing. Otherwise it may have taken
+//! effect.
+//!
+//! To keep calls in order without awaiting each one, send them through a `Queue`. A slow subscriber
+//! loses its oldest messages, and is told how many.
 
 mod async_impl;
 mod budget;

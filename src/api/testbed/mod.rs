@@ -3,6 +3,11 @@
 //!
 //! `api/testing.rs` puts nodes of this process on a testbed, and `admin/chaos` real processes.
 //! Invariant: each testbed has its own secret and folder, so its nodes join no other cluster.
+//!
+//! Test fleets use the same in-memory network as the simulator. Real processes reach it through a
+//! UDP relay, which needs no root, and the npm package's `quorate/testing` drives `quorate chaos`,
+//! so each fault is implemented once. The price is that a machine can have only one node, that each
+//! packet takes at least 1 ms, and that the URL has an internal option, `test_machine`.
 
 mod settled;
 

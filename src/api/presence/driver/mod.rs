@@ -3,6 +3,21 @@
 //! The rows are in the hash `roomcaches`, from room id to JSON text, as Colyseus stores them in
 //! Redis. Invariant: if two processes insert the same room, exactly one is told that it owns the
 //! room.
+//!
+//! A `Driver` stores the list of rooms that a matchmaker searches. This finds the fullest unlocked
+//! room for a game mode:
+//!
+//! ```rust
+//! use quorate::presence::driver::{Conditions, Driver, Error, Order, Row, Sort};
+//!
+//! async fn join(rooms: &dyn Driver) -> Result<Option<Row>, Error> {
+//!     let open = Conditions::none().and("name", "chess").and("locked", false).and("mode", "blitz"); // `mode` is in the metadata
+//!     rooms.find_one(&open, &Sort::none().by("clients", Order::Descending)).await
+//! }
+//! ```
+//!
+//! In a cluster, each query runs on a node that has a copy of the data, and a room's listing is
+//! removed when its process ends.
 
 mod cluster;
 mod error;

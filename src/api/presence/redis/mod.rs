@@ -34,6 +34,9 @@ use super::{Asked, Error, Presence, Subscription};
 /// After a disconnect it reconnects, resubscribes, and reports a possible loss to every
 /// subscription.
 ///
+/// If your program installs a default cryptography provider for rustls, do so before you open a
+/// `rediss://` address, which would otherwise install one.
+///
 /// ```no_run
 /// use quorate::presence::{Presence, RedisConfig, RedisPresence};
 ///
