@@ -4,6 +4,23 @@
 //! `node/fleet/bootstrap.rs` decides when the node may bootstrap. The *founder* is the node that
 //! initiates the bootstrap and writes the first log entry. Invariants: every node that a founder
 //! can reach has promised to join it; a member of a cluster gives no such promise.
+//!
+//! # Joining
+//!
+//! A newcomer reaches the cluster through a seed, and compares the protocol version, the cluster's
+//! name, the feature level and the store. It then takes the shared settings, follows the log of a
+//! member, and opens a session. The Raft group does not change.
+//!
+//! # Starting with several voters
+//!
+//! With `bootstrap_expect = N`, the cluster begins once N nodes are waiting, and they vote from the
+//! start, up to the target number of voters. If more than N nodes start, a second cluster can form
+//! among those that are cut off.
+//!
+//! The nodes' promises last 10 s and are not on disk, so a founder whose start has stalled asks for
+//! them again; see `renew_promises`. Such a start stays stalled while a voter is missing, a disk
+//! hangs, or a node keeps a promise to a dead founder. The remedy is to restart that node. If it
+//! has already voted, and no node was ever ready, the data folders must be emptied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

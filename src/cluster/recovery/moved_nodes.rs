@@ -2,6 +2,11 @@
 //!
 //! Such a node leaves a free lock file behind, which would otherwise prove its death. A lock is
 //! voided only if its node replied after the lock was found free.
+//!
+//! This is one of two protections for a node that keeps its id. The other is in `deaths.rs`: the
+//! lock of a node with a data folder counts only for a session that was open while the lock was
+//! seen held. Its other sessions end after `session_timeout`. A voided lock file is empty, and
+//! proves nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,6 +3,12 @@
 //!
 //! `replica/restart.rs` honours the read leases that the old engine has promised. Invariant: the
 //! leader restarts last and hands over first, so writes wait for at most one planned leader change.
+//!
+//! If the furthest member of the Raft group is more than 35 ms away, a node's heartbeat interval
+//! becomes at least 4/3 of that round trip, and its election timeouts follow. Safety does not
+//! depend on all nodes having the same times: with each vote, a voter says for how long it will
+//! elect no other leader. It promises a lease of at most 400 ms whatever the settings, which bounds
+//! the wait after a restart of its engine.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

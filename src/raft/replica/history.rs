@@ -6,6 +6,10 @@
 //! A *lineage* is everything that descends from one empty start or restored backup. Each recovery
 //! begins a new *formation* of it, with a higher epoch. If the old formation may have continued
 //! elsewhere, the new one also begins a *branch*, whose writes can diverge from its parent's.
+//!
+//! When two clusters meet, a fixed rank decides which one yields. Their size or load would change
+//! while they compare them, and both could then yield. The price is that an old cluster of one node
+//! beats a young one of thirty. `src/cluster/recovery/machine/moves.rs` has the full rules.
 
 use quorate_base::ids::{Branch, FormationId};
 use serde::{Deserialize, Serialize};

@@ -2,6 +2,18 @@
 //!
 //! Invariant: round-trip times have hysteresis, so that load changes neither the voters nor the
 //! election timeouts.
+//!
+//! A node keeps two figures for each peer. The *round trip* is the shortest of the last 10 s, and
+//! Raft's timeouts follow it (`src/cluster/recovery/retiming.rs`). The *distance* is the shortest
+//! round trip that the link has ever had, so load does not change it. Two nodes are in the
+//! same *region* if their distance is at most 25 ms. Distances decide where votes and observers go:
+//!
+//! - Each node gossips the distance within which it reaches half of the fleet. A node whose figure
+//!   is more than 25 ms above the best is the last to get a vote, and hands over if it leads. Next,
+//!   votes stay in the leader's region. Only then are they spread over zones and hosts
+//!   (`src/cluster/voters/plan`).
+//! - An observer prefers to follow a voter in its region. In a region without one, the observer
+//!   with the lowest id follows a voter, and relays the log to the others (`src/raft/observers`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

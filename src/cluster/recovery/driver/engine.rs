@@ -4,6 +4,9 @@
 //! That is how a node restarts a cluster as its only voter, moves to another cluster, drops its
 //! copy of the state, or adopts new timeouts. A restart applies the whole old log, and begins a new
 //! log after it, so no old membership is ever replayed. Only the newest engine changes the state.
+//!
+//! Survivors need a new engine because openraft cannot change its membership without a majority.
+//! The price is that each of the other survivors must load a snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,7 +3,9 @@
 //!
 //! Nothing changes while a leader has a quorum. If the majority is proven dead, the survivor with
 //! the newest log collects the others' promises to follow it. As the *founder*, it then begins a
-//! new Raft history (a *formation*).
+//! new Raft history (a *formation*). It applies its whole log, or a newer journal of a dead
+//! process, and starts a new engine as the only voter of the next epoch. The others take its
+//! snapshot, and keep their sessions. `quorate recover` restarts a cluster in the same way.
 //!
 //! # Other founders
 //!
@@ -13,11 +15,24 @@
 //! so at least one founder finds the other. The slow path then needs the promise of the survivor,
 //! and the fast path leaves the recovery to the slow path.
 //!
+//! That holds however long either founder stalls. A new process that finds the survivor's promise
+//! waits until the survivor answers or is proven dead, and a node gives no promise while it is
+//! founding. A survivor that finds the other promise withdraws its own. It then follows the other
+//! founder, or the nodes compare their copies.
+//!
+//! A process that cannot write to the folder reports that and still continues, so that a full disk
+//! does not halt the cluster. The other founder cannot find it then, and cannot find a survivor of
+//! release 0.6 or earlier either. If both begin, one formation replaces the other, and the writes
+//! that the replaced one has acknowledged meanwhile are lost.
+//!
 //! # Takeover
 //!
-//! If a cluster's two voters share a host and one stops responding, the other continues alone. The
-//! silent one follows when it wakes. At most one of them continues, and it has every acknowledged
-//! write. Why this holds when voter A takes over from voter B:
+//! If a cluster's two voters share a host and have no data folder, and one does not answer for
+//! `session_timeout`, the other continues alone. It first *claims* the formation, by creating a
+//! file that is named after it in the lock folder. The silent voter follows when it wakes. At most
+//! one of them continues, and it has every acknowledged write. Why this holds when voter A takes
+//! over from voter B:
+//!
 //! 1. Each acknowledged write and each vote needed both. So A has every acknowledged write, and
 //!    without A, B cannot commit, elect, confirm a read or change the voters. This holds once A has
 //!    the entry that makes the second of them a voter: every earlier entry is in A's log, and every
@@ -33,6 +48,18 @@
 //! 5. If A dies while no other node has its state, the claim is void and B continues: with A's
 //!    journal if there is one, else without A's later writes. If other nodes may have that state, B
 //!    waits for them or for an operator.
+//!
+//! Some further cases:
+//!
+//! - If B leads, it may be serving reads on a lease from A. A waits with its claim until that lease
+//!   has ended.
+//! - If B led with writes in flight, those in A's log take effect once, because the sessions keep
+//!   their replies. The others are sent again in B's session, or B's callers are told that the
+//!   outcome is unknown.
+//! - If B stays stopped for days, the claim stays for as long as B's process is alive. B removes it
+//!   once it has followed.
+//! - A claim cannot do harm after a reboot, because no in-memory node survives one, and each
+//!   formation has a random id. Old claims are removed after a day.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

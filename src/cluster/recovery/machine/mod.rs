@@ -14,6 +14,11 @@
 //!
 //! [`Machine::observe`] gets the events that cause no action. Nothing else changes the machine.
 //!
+//! The machine is behind one lock, and one task drives it, as in quinn. Other tasks can therefore
+//! read its verdict at once, and a test can run many machines without a Raft engine. The price is
+//! that each event takes a snapshot of the node's facts, and that a request for a promise waits for
+//! that task.
+//!
 //! Invariant: at most one founding runs, and a node refuses all other founders meanwhile.
 
 pub(crate) mod acquisition;

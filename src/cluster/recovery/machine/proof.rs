@@ -1,10 +1,21 @@
 //! Works out from the replies to probes which silent nodes are certainly dead, so that a recovery
 //! need not wait for them.
 //!
-//! A live process proves another's death in one of three ways: it finds the other's lock released,
-//! it runs on the same machine after a reboot, or it holds the other's port there.
+//! A node that kept its data in memory has ended if one of these holds. `decision` applies the
+//! last:
 //!
-//! Invariant: proofs cover only in-memory nodes, which cannot restart, so they never expire.
+//! | proof | assumption |
+//! |---|---|
+//! | A process finds the node's lock released. | The folder with the lock files is on a local disk. |
+//! | A process has the node's host name and IP address, and either its port or another boot id, which shows a reboot. | No two running machines share both a host name and an IP address. |
+//! | Only files and nodes without a session name the node, no node hears it, and a process has its host name and IP address. This is the case after a full stop, when its boot id is unknown. | The same, and the processes of a machine share their folder. |
+//!
+//! A light node passes its proofs on, because nodes that started later have never met the replicas
+//! that it names. If no copy is in reach, it allows an empty start only after every replica that it
+//! knew is proven dead.
+//!
+//! Invariant: proofs cover only in-memory nodes, so they never expire. Such a node cannot restart,
+//! because each new process gets a new id.
 
 use std::collections::BTreeSet;
 

@@ -1,18 +1,52 @@
 //! Decides what a node does after a restart, the loss of a majority or a split: keep serving, wait,
 //! join a running cluster, or restart the cluster from a copy of the state. It does no I/O.
 //!
-//! `slow_path` probes the other nodes for the input, and acts on the verdict.
-//! docs/internals/fleets.md explains the rule. Invariant: a history continues on its branch only
-//! from its newest copy, and only when every machine that may have a newer one has answered.
+//! `slow_path` asks all living nodes for the records on their machines, and acts on the verdict.
+//! A *record* names a log position, and is a *copy* if the state at that position is available.
+//! Its *holders* are the voters and learners at that position. `src/cluster/recovery/mod.rs`
+//! defines the other terms, and `Record::compare` says which of two copies is newer.
 //!
-//! A *record* names a log position, and is a *copy* if the state at that position is available. Its
-//! *holders* are the voters and learners at that position: if the log went on, one of them took
-//! part. A *lineage* is everything that descends from one empty start or restored backup. It gets a
-//! new *branch* when it continues without proof that the old one has ended.
+//! Invariant: a history continues on its branch only from its newest copy, and only when every
+//! machine that may have a newer one has answered.
 //!
-//! A cluster *yields* when its nodes drop their logs and join another. A *pinned* cluster refuses
-//! to yield by rank, usually because a member has a data folder. A *provisional* one began empty
-//! while a seed was silent.
+//! # The rule
+//!
+//! A full stop and a lost majority are treated alike. A node without a leader takes the first of
+//! these steps that applies:
+//!
+//! 1. It joins a cluster that has a leader, unless a copy replaces that cluster or belongs to a
+//!    lineage that ranks higher.
+//! 2. It waits for each holder of the newest copy, and of any later record. A holder is accounted
+//!    for if it answers, or if it has ended and its machine answers.
+//! 3. The node with the newest copy continues. It gets a promise from all nodes that answer,
+//!    decides again on their fresh records, and begins the next epoch as the only voter. If most
+//!    voters are running, they elect a leader instead.
+//! 4. If no node knows of a copy, an empty cluster may begin.
+//!
+//! This is safe because votes move only through the log. If the history continued after a record,
+//! one of that record's holders took part, and has a later record. A promise is a record too, whose
+//! only holder is the founder. A second founder must therefore ask the first.
+//!
+//! # When a branch begins
+//!
+//! In the following cases that argument fails, and the history may have continued elsewhere. The
+//! node then begins a new branch, so that a state that turns up later is merged instead of
+//! discarded. A pinned cluster never does so, and waits for an operator.
+//!
+//! | case | the node first waits |
+//! |---|---|
+//! | Half of the voters have lost their records or could not write them, or a record is newer than every copy. A reboot that empties the temporary folder does that. | for every replica with a session, and up to `keep_state` for every seed |
+//! | A holder stays away after a full stop. | for `keep_state`, and for as long as its lock shows that its process is alive |
+//! | A holder stays away, and `lost_majority` is `continue`. | for `lost_majority_after` |
+//! | DNS has dropped the silent holders; see `removal.rs`. | for 2 s of such answers |
+//!
+//! `quorate recover` skips the wait and stays on the branch, so it replaces what the missing
+//! machines have.
+//!
+//! When the wait after a full stop runs out, the newest copy in reach continues, because an empty
+//! cluster would lose more and would have no Redis users. The price of waiting for every holder is
+//! that a supervisor which starts machines one by one can stall for `keep_state`. A majority would
+//! be enough if journals recorded entries before they are applied.
 
 pub(crate) mod removal;
 pub(crate) mod store;
