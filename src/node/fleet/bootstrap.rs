@@ -5,6 +5,43 @@
 //! about existing state. Invariant: a node bootstraps only if no reachable node knows of a state,
 //! every seed has replied or timed out, most seeds are not silent, and unknown members have had
 //! time to dial in.
+//!
+//! # When a node bootstraps
+//!
+//! Besides the seeds, a node dials the other processes of its machine, the holders of its copy, and
+//! the nodes that dial it (`seeds.rs`). It begins an empty cluster only when all of this holds:
+//!
+//! 1. It has run for 2 s, so that members could dial it, and has seen no member for 5 s.
+//! 2. Each seed has answered for 2 s, or has been silent for 5 s. The node waits 15 s for a busy
+//!    seed. In a fleet, it waits without limit for a node that refuses its connection.
+//! 3. One seed answers, or is this machine. A node that reaches no seed is probably cut off. The
+//!    price is that a fleet whose seeds are gone for good needs a new URL.
+//! 4. Fewer than half of the seeds are silent; see below. The node also waits five minutes for each
+//!    address of a DNS name that does not answer, or 15 s if that address refuses packets.
+//!    `bootstrap_wait` in the URL replaces these waits.
+//! 5. Every node in reach has promised to take part in this cluster and in no other. The node with
+//!    the lowest id asks first, and the others after 15 s.
+//!
+//! A node without seeds, on a port that the system chooses, bootstraps at once, because no other
+//! node can know its address.
+//!
+//! If any seed did not answer, the new cluster is *provisional*: it yields if it meets the fleet's
+//! real state. That ends when all seeds are members, or when most of them have been for ten
+//! minutes.
+//!
+//! # A machine without state
+//!
+//! A machine that has lost its folder cannot tell a new fleet from one behind a partition. So it
+//! begins no empty cluster while half of the seeds or more are *silent*, which here means that they
+//! neither answer nor refuse packets. A name is silent too if the name server does not answer. A
+//! machine on which no node runs refuses packets (`closed_ports.rs`), so the first machine of a new
+//! fleet still starts alone. Its cluster is provisional, because a machine that refuses may have
+//! the state on its disk.
+//!
+//! This rule assumes that no firewall rejects packets on behalf of a machine that runs a node, and
+//! that a name server's "no such name" is true. `bootstrap_wait` ends the wait, for networks that
+//! drop ICMP. With a store, the node waits neither for a silent half nor for an address that
+//! refuses packets, because the store shows whether a fleet exists.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};

@@ -1,10 +1,72 @@
 //! Remembers which addresses the cluster's DNS name has resolved to over time, and which it has
-//! dropped.
+//! dropped. There is no I/O here.
 //!
-//! On a hosting platform, an address that disappears from DNS is evidence that its container has
-//! ended, so the survivors need not wait for it. docs/internals/hosts.md has the rules and their
-//! assumptions. There is no I/O here. Invariant: an address is dropped only by answers that list
-//! this node.
+//! A hosting platform starts a new container, waits until it is healthy, and ends the old one,
+//! often without notice. The two share no disk and no kernel, so no lock file proves the death. An
+//! old container that exits in order hands its vote over, and with a store the lease lapses.
+//! Otherwise DNS is the only thing that shows the end of a container, so the survivors use it to
+//! decide whether they may stop waiting. The price is a halt of some seconds, and the assumptions
+//! below. `src/cluster/recovery/machine/decision/removal.rs` decides who continues.
+//!
+//! Invariant: an address is dropped only by answers that list this node.
+//!
+//! # When an address is dropped
+//!
+//! This applies to a URL with exactly one DNS name, which *lists* the addresses that it resolves
+//! to. While a node has no leader, it looks the name up twice a second. It counts an address
+//! as *dropped* when all of this has held for 2 s:
+//!
+//! 1. The node itself has seen the address listed, either together with its own, or before its own
+//!    was first listed. A sighting from before the present node got that address does not count.
+//! 2. The name lists the node's own address, and not that one.
+//! 3. The answer has at most seven addresses. Resolvers cut longer ones, so an omission would prove
+//!    nothing.
+//! 4. The URL does not name the address itself.
+//!
+//! An empty answer and a failed lookup therefore drop nothing.
+//!
+//! A cache can hide a container's whole life. So the first condition is waived after 30 s for a
+//! node that has fallen silent by then, provided that DNS has dropped some other address. That time
+//! counts from when the two nodes met, or from this node's own listing if that is later.
+//!
+//! # Assumptions about DNS
+//!
+//! 1. DNS drops an address only when the platform has ended that container, and does not list it
+//!    again for the same process. A network partition alone does not change the list.
+//! 2. An answer may be late, empty or missing, but it is never partial. After a newer answer, a
+//!    cache may still give an older one, but only for 10 s if the survivors have half of the votes,
+//!    and for 30 s if they have fewer.
+//! 3. When a machine is suspended, one of its clocks shows that within 2 s after it wakes.
+//!    Otherwise two machines that are suspended in turns can each serve without the other's writes.
+//!
+//! With two voters, the first assumption can be weaker: the platform may drop a container that is
+//! still running. That container cannot commit alone, and the survivor waits until its read lease
+//! has ended. Two sides could then serve only if each saw itself listed and the other dropped, as
+//! when DNS drops them in turns during one partition.
+//!
+//! Docker's DNS on one host meets these assumptions. So does a headless service of Kubernetes that
+//! publishes addresses which are not ready, unless a pod is deleted by force. For Railway, Render
+//! and Fly.io they are taken from the documentation, and have not been observed. **They do not hold
+//! where a partition changes DNS**, as with Consul's health checks or Docker Swarm, or where the
+//! records are edited by hand. Set `trust_dns=false` in the URL there, which turns the mechanism
+//! off.
+//!
+//! If the assumptions are violated, both sides of a partition can serve until it ends. One side
+//! then yields, and `merge.rs` merges its changes, which can lose conflicting writes. By default,
+//! that can happen only within ten minutes of a deploy or a scale-out, while two deployments share
+//! the votes, or with at most two voters. With `trust_dns=true` it can happen at any time.
+//!
+//! Even if they hold, a deploy that kills most voters, or the only voter, without notice can lose
+//! writes. The other containers continue without those that they had not received, and report that.
+//! `readiness_gate.rs` makes this rare.
+//!
+//! # Containers that are still starting
+//!
+//! Without a health check, a platform signals the old container while the new one is still loading.
+//! So the last node of a fleet without a store or a data folder looks the name up again before it
+//! leaves. It stays, and keeps serving, while the name lists an address that has appeared in the
+//! last ten minutes and has never had a session. If that container never joins, the platform's kill
+//! ends the wait.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,9 +1,10 @@
 //! Remembers which nodes started before or after this one, and how recently.
 //!
 //! When a majority falls silent, that helps to tell a deploy, in which the platform has replaced
-//! containers, from a network partition of a long-running cluster. docs/internals/hosts.md has the
-//! rule. There is no I/O here. Invariant: only the first meeting with a node counts, so a healed
-//! partition makes no node look new.
+//! containers, from a network partition of a long-running cluster.
+//! `src/cluster/recovery/machine/decision/removal.rs` has the rule. There is no I/O here.
+//! Invariant: only the first meeting with a node counts, so a healed partition makes no node look
+//! new.
 
 use std::time::Duration;
 

@@ -1,13 +1,82 @@
 //! Saves the writes of the losing side after a split brain. When two clusters of one deployment
-//! meet, one *yields* and joins the other. Its changes are then merged into the winner, and
-//! conflicts are saved to files.
+//! meet, one *yields* and joins the other, the *winner*. Its changes are then merged into the
+//! winner, and conflicts are saved to files.
 //!
-//! `keyspace/snapshot/merge.rs` decides what is safe. Data that is tied to a running process is not
-//! merged, because that process writes it again. Invariant: a merge ends only when every change is
-//! in the state or in a file.
+//! A fleet can split if `lost_majority=continue` lets both sides of a partition serve, if a machine
+//! without any state starts while no node runs on most seeds, or if DNS drops a running node during
+//! a partition. `src/cluster/recovery/machine/moves.rs` says which side yields, and
+//! `src/data/keyspace/snapshot/merge.rs` compares the two states. Invariant: a merge ends only when
+//! every change is in the state or in a file.
+//!
+//! # What is merged
+//!
+//! Only a state that has diverged is merged. An older copy of the winner's own history is replaced.
+//! The comparison covers only what has changed since the last point that both histories share, so a
+//! key that the winner has deleted does not come back merely because the other side still has it.
+//! Data that is tied to a running process is not merged, because that process writes it again.
+//!
+//! For keys, the rules are:
+//!
+//! - If the winner lacks a changed key, the key is copied with its expiry time, unless the winner
+//!   remembers deleting it since the split.
+//! - If both sides have the key with different values, the winner's value stays, even if only the
+//!   yielding side has changed it. Values are compared whole, so the fields of a hash are not
+//!   merged.
+//! - A deletion is never carried over, so a key that only the yielding side has deleted comes back.
+//!
+//! For the rest of the state:
+//!
+//! | change on the side that yields | is merged |
+//! |---|---|
+//! | a new claim with a saved state | yes, without its owner |
+//! | a later save or finish of a claim | unless either side has claimed the name again |
+//! | a new function library | unless the winner has one of that name |
+//! | a deleted function library | if the winner has the same code |
+//! | a deleted user | unless the winner has deleted that user too and created it again |
+//! | a change of the user `default` | if the winner is open to all clients, or if the sides share a history and the change adds a password that the winner lacks |
+//! | a new user with a password | if the winner is open to all clients, or if the sides share a history and the yielding side's older users are the same in the winner |
+//! | a setting that a command has changed | unless the winner has set it too, or it would evict keys |
+//!
+//! Every other change is a *conflict*. That includes users from a users file, which each node
+//! applies itself, and any change that would fill the state beyond 63/64 of its size limit.
+//!
+//! # Conflicts
+//!
+//! Conflicts are saved in the machine's temporary folder (`merge_files.rs`). The log names the
+//! files, and so does the node's list of problems for an hour.
+//!
+//! | file | contents | how to use it |
+//! |---|---|---|
+//! | `split-….rdb` | the yielding side's values of the conflicting keys | Run `quorate serve --restore FILE` without `QUORATE_URL`, `QUORATE_SECRET` and `QUORATE_STORE`, and read them with a Redis client. |
+//! | `split-….txt` | every deletion that was undone, and conflicting users, function libraries and settings. Claims appear as comments. | The lines are commands for `redis-cli`. Run those that you want. |
+//!
+//! # Limits
+//!
+//! A merge relies on what each side remembers of its changes:
+//!
+//! - Changes to anything but keys are known only since the node last loaded a snapshot. Older
+//!   differences are conflicts.
+//! - A side remembers its last 16,384 deleted keys. A flush of more keys than that erases the
+//!   earlier ones.
+//! - It remembers its last 1,024 finished claims, and its last 1,024 deleted users and libraries.
+//!
+//! If a side may have deleted an item but no longer knows, `split-….txt` lists the deletion as a
+//! comment that begins with `# perhaps:`.
+//!
+//! # Redis users
+//!
+//! A node whose Redis port had users may join a cluster that has none. That must not open the port
+//! to everyone, so the node refuses commands until the cluster has users. If the merge brings none,
+//! the node writes its own users into the cluster after 10 s, and logs that (`src/node/users.rs`).
+//! If the cluster descends from the node's own, it restores only `default`, because the other users
+//! may have been deleted on purpose.
+//!
+//! # Which node merges
 //!
 //! Each node that has yielded gossips `<formation> <applied index> open|done`. The one with the
-//! highest index merges. `merge_marker.rs` keeps later copies from being carried over again.
+//! highest index merges. The journal of a diverged state stays until its merge is done. The cluster
+//! then records the merge for a year (`merge_marker.rs`), so that a machine that returns with an
+//! old copy does not repeat it.
 
 use std::io;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //!
 //! A hypervisor may stop the monotonic clock too. The correction of the wall clock then shows the
 //! gap. Invariant: only a leader ends the doubt, never time or DNS.
+//!
+//! A gap of 3 s on either clock counts as a pause. A leader ends the doubt only from 3 s after
+//! that.
 
 use std::time::Duration;
 

@@ -3,6 +3,27 @@
 //!
 //! A platform ends the old containers as soon as the new ones are healthy, often without notice.
 //! Invariant: the wait for a vote is bounded, because the leader may have reasons to give none.
+//!
+//! # Equal votes
+//!
+//! If the survivors of such a kill have half of the votes, they have every acknowledged write, and
+//! continue once DNS has dropped the old containers (see `dns_history.rs`). So
+//! `src/cluster/voters/plan` gives the old and the new containers the same number of votes:
+//!
+//! - If DNS lists the only voter, a newcomer gets the second vote as soon as DNS lists it too.
+//!   Before that, its crash could not be shown and would halt the cluster, so it waits, for up to
+//!   ten minutes. So do several newcomers of other deployments.
+//! - If the platform or `QUORATE_DEPLOYMENT` names the deployments, and exactly two of them have
+//!   two listed nodes or more, each gets two votes.
+//!
+//! The newcomer is not ready until the votes are equal, so the platform does not end the old
+//! container earlier. It waits for at most 15 s, or 5 s if DNS does not list it yet. Where DNS
+//! lists only healthy containers, a newcomer is therefore ready before it votes, and a prompt kill
+//! of the old container can lose the last writes.
+//!
+//! A broken release is the same event with the sides exchanged. If the new container exits, it
+//! returns its vote. If it is killed, the old container halts until the platform drops the address
+//! or restarts the process there.
 
 use std::time::Duration;
 

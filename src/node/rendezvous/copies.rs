@@ -3,6 +3,15 @@
 //!
 //! `cluster` chooses among them. Invariant: unreadable data is an error, except for a torn last
 //! entry and for entries that a power cut left unsynced.
+//!
+//! If a process needs a file that is damaged, or that a later release wrote, it refuses to start or
+//! stops serving, and its error names the file. The operator can start the release that wrote the
+//! file, or move the file away. The process then uses another journal, or starts empty if there is
+//! none. Like any other copy, an unreadable one is removed once it is older than `keep_state`.
+//!
+//! A power cut can leave a gap in a journal. After a reboot, a journal is therefore read up to its
+//! first gap, and the cluster reports that later writes may have been lost. On macOS and Windows
+//! there is no boot id to show a reboot, so every gap is treated that way.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

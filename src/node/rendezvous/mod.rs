@@ -18,6 +18,11 @@
 //!   <node id>.lock       locked while the process is alive; see `disk/locks`
 //!   <node id>.member     a member's address; valid only while its lock is held
 //! ```
+//!
+//! A folder is used instead of a well-known port, because another program can take a port, and a
+//! port is open to all users of the machine. The price is that processes with different temporary
+//! folders, such as containers or systemd units with `PrivateTmp=yes`, form separate clusters
+//! unless `QUORATE_RENDEZVOUS` names the same folder for them.
 
 mod address;
 mod cluster_dir;

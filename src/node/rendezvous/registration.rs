@@ -5,6 +5,25 @@
 //! of several concurrent leavers one becomes the last. A member stays listed until others have
 //! taken over or none can. The last member holds the entry lock until the state is saved, so no new
 //! cluster starts meanwhile.
+//!
+//! # A restart of all processes
+//!
+//! 1. A member that leaves takes the entry lock and looks for other members. If one of them stays,
+//!    the member marks its own file as leaving, and hands over.
+//! 2. The last member keeps serving for up to 300 ms while another process is joining, and hands
+//!    over to that process if it joins in time.
+//! 3. Otherwise it waits until the earlier leavers are gone, stops, and writes the state into the
+//!    folder as a backup, still holding the lock. If the journal of a dead process has more than
+//!    this one, it saves nothing, and the journals stay. In a fleet, it keeps its journal instead
+//!    of writing a backup.
+//! 4. The next process bootstraps from that file, and removes it before it serves (`startup.rs`). A
+//!    process that was too slow to join finds the file too, and starts over with it.
+//!
+//! A killed process saves nothing, so the next one replays the newest journal. If the last member
+//! cannot save the state, `Node::unsaved` says why, and the standalone program exits with code 1.
+//!
+//! A member writes its files again every hour, so that cleaners of temporary files leave them
+//! alone, and within seconds if one was removed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -5,6 +5,35 @@
 //! Entries are not synced, so they survive a crash but not a power cut. Invariants: a copy is
 //! removed only when a newer journal is complete, here or on most voters; before a caller hears of
 //! an entry, a journal has it, or the node's mark (`journal_mark.rs`) says that none has.
+//!
+//! Voters keep a journal even if they could save the state at shutdown, because a process manager
+//! may kill them without warning. The price is an unsynced write for each entry, which a stalled
+//! file system delays. A new voter's journal counts once its base is written, and living nodes
+//! remove the journals of dead ones (`cleanup.rs`).
+//!
+//! # Who reads the journals of dead processes
+//!
+//! A recovery compares a journal like any other copy of the state.
+//!
+//! | reader | when |
+//! |---|---|
+//! | the first process of a cluster of one machine | there is no saved state |
+//! | a node of a fleet | it has no leader, or the journal is of another history |
+//! | a survivor, before it restarts the cluster | the dead were a majority, or one of them had taken over from the other of two voters, or an operator runs `quorate recover` |
+//! | the last process of a cluster of one machine | always, because a journal may have more than this process |
+//!
+//! # Disk space
+//!
+//! A base can have up to 1 GiB. A journal grows to twice the size of its base, or to the base plus
+//! 16 MiB if that is more, and is then *rotated*: the node begins a new journal with a fresh base.
+//! A rotation needs space for one more copy of the state. If a cleaner of temporary files removes
+//! the journal of a running process, a new one is begun within seconds.
+//!
+//! A process that cannot write its journal, as on a full disk, reports that and keeps serving. It
+//! buffers up to 64 MiB of entries in memory, and appends them as soon as there is space. If the
+//! buffer overflows, it begins a new journal once there is space for a whole base. If all processes
+//! are killed before then, the next one starts from the incomplete journal. It sees the mark, and
+//! reports that writes may have been lost.
 
 mod cleanup;
 
