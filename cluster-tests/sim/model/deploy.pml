@@ -1,6 +1,7 @@
 /*
- * A deploy in which DNS decides who continues: docs/internals/hosts.md. Properties: two formations never serve at once; a formation
- * that reports no loss has every acknowledged write; the fleet serves after a kill, once DNS has caught up and no cut is left.
+ * A deploy in which DNS decides who continues: src/node/fleet/dns_history.rs and src/cluster/recovery/machine/decision/removal.rs.
+ * Properties: two formations never serve at once; a formation that reports no loss has every acknowledged write;
+ * the fleet serves after a kill, once DNS has caught up and no cut is left.
  *
  * A node is one process in its own container, and never restarts. Raft is abstract: the first formation has one fixed log, which adds
  * the new nodes as learners and gives them equal votes. Each node has a beginning of it. An entry is acknowledged as soon as a

@@ -1,5 +1,5 @@
 /*
- * Branches and yielding: src/cluster/recovery/{decision,split.rs,formation.rs} and src/raft/replica/history.rs.
+ * Branches and yielding: src/cluster/recovery/{machine/decision,machine/moves.rs,formation.rs} and src/raft/replica/history.rs.
  *
  * Properties:
  * - Nodes that have a leader never yield in both directions between two formations.

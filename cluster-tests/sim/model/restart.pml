@@ -1,5 +1,5 @@
 /*
- * Restarts and lost majorities: src/cluster/recovery/{decision,resume.rs} and src/node/rendezvous/journal/mod.rs.
+ * Restarts and lost majorities: src/cluster/recovery/machine/{decision,founding.rs} and src/node/rendezvous/journal/mod.rs.
  *
  * Properties:
  * - A node that serves has every acknowledged write of which a copy exists.

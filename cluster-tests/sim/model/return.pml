@@ -1,6 +1,6 @@
 /*
- * A voter yields, forgets its log and its votes, and returns: src/cluster/recovery/machine/moves.rs (`let_return`), src/cluster/serve.rs
- * (`takes_raft`) and src/raft/observers/intake.rs. Property: it never helps a stale majority, so a term has one leader, and each
+ * A voter yields, forgets its log and its votes, and returns: src/cluster/recovery/{machine/moves.rs,answers.rs}, src/cluster/serve.rs
+ * (`accepts_raft`) and src/raft/observers/intake.rs. Property: it never helps a stale majority, so a term has one leader, and each
  * leader has all that was committed.
  *
  * This is Raft with three nodes, a few terms and a few entries. Any node may be unreachable at any step, and nothing depends on time.

@@ -1,5 +1,32 @@
 # Checks the models in model/ with spin: the rules must hold in every state, and each planted fault must break the named property.
 # `run sim model WORD` runs the checks whose line has the word, and keeps their folders for `spin -t -p`.
+#
+# The Promela models are separate from the code, so a change of a rule must change its model too. Each file lists its
+# assumptions.
+#
+# | model | what holds | largest bounds, over several runs |
+# |---|---|---|
+# | restart.pml | A node that serves has every acknowledged write of which a copy exists. The fleet serves when all machines are back. | 3 machines, 3 stops or kills, 2 entries, 2 cuts, a wiped folder, racing founders |
+# | founding.pml | No node bootstraps beside a cluster that it can reach. | 4 nodes, a restart, a cut |
+# | healing.pml | Two clusters with a leader never yield to each other. After a cut, all living nodes end in one cluster. | 4 nodes, 3 crashes, 2 cuts |
+# | return.pml | A voter that returns with an empty log never helps a stale majority. | 3 nodes, 3 terms, 3 entries |
+# | store.pml | With a store, two sides never serve, and its copy never goes back. | 3 nodes, 2 takes, 2 renewals, an election, a crash |
+# | deploy.pml | When DNS drops an address, two sides never serve, and survivors with half of the votes lose nothing. After a deploy, the fleet serves once DNS has caught up. | 4 nodes, a change of voters, 2 kills, 2 cuts, 2 suspensions, late and empty answers |
+# | handover.pml | When the lease is handed over through the store, two sides never serve, a released head has every write, and a stranger neither takes the lease nor stops its holder. Once faults end, the lease comes to rest where players arrive. | 3 nodes, any number of hand-overs, 2 kills, 2 writes, a refused key, late writes of the head |
+#
+# A few checks expect a counterexample without a planted fault, and so record a known limit. In deploy.pml, writes are
+# lost if a cut and suspensions come together, and two sides can serve if DNS drops running containers during a deploy.
+# In handover.pml, two sides serve if the assumption of the hand-over is violated (UNWARNED). And a player who stays
+# connected to the holder keeps the lease from a process that is no deploy, until that process keeps getting new players
+# (STRICT).
+#
+# Only store.pml has clocks, and only deploy.pml has read leases. Beyond what founding.pml checks, a second cluster can
+# begin if a request for promises is lost, or if nodes with `bootstrap_expect` reach no seed.
+#
+# The models leave out merges, stored copies of several branches, `keep_state`, full disks, new pinned clusters,
+# `quorate recover`, restores, restarts with data folders, several processes on one machine, the second request for
+# promises, reused addresses, nodes that may not vote, mixed releases, and cuts that are one-way or have more than two
+# sides. The search does not look for endless cycles.
 models=$here/sim/model
 for program in spin gcc; do
     command -v $program >/dev/null || { echo "left out: the models, because $program is not installed"; exit 0; }

@@ -1,10 +1,10 @@
 //! Succession: a formation commits nothing beyond the entry at which its successor started.
 //!
-//! Source: the proofs in `docs/internals/fleets.md`. Does not apply to branches, which may coexist
-//! with their parent.
+//! Source: the argument in `src/cluster/recovery/machine/decision/mod.rs`. Does not apply to
+//! branches, which may coexist with their parent.
 //!
 //! A take of the store's lease does not stop the old side's log, in which a leader may still end
-//! sessions and move votes (`docs/internals/store.md`). There the rule is that no formation of an
+//! sessions and move votes (`src/cluster/store/mod.rs`). There the rule is that no formation of an
 //! earlier tenure executes a request that was in none of its logs at the take.
 
 use std::collections::BTreeMap;
