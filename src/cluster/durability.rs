@@ -4,6 +4,17 @@
 //! A node has one request under way, whose answer serves all callers who came before it began.
 //! `store/upload_on_demand.rs` answers it. Invariant: no wait succeeds across a recovery that may
 //! lose writes.
+//!
+//! A follower asks its leader, and a light node asks its gateway. After an election, or a recovery
+//! that loses nothing, the node asks again. After an acquisition of the store's lease or
+//! `quorate recover`, the wait fails.
+//!
+//! A leader or gateway of an earlier release declines the request. The node then reads the store's
+//! head until a regular upload has arrived. A light node that lacks the store's setting cannot do
+//! that, and waits only for the commit.
+//!
+//! A request fails if the store takes more than 5 s. The save of a room goes on waiting after that,
+//! for up to two minutes, until the leader reports that the store has it or that the store fails.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,5 +1,6 @@
 /*
- * Who serves, with a store: docs/internals/hand-over.md. Properties: a node serves only while the head is its own; a released head has
+ * Who serves, with a store. The rules and their numbers are in src/cluster/store/hand_over_policy.rs.
+ * Properties: a node serves only while the head is its own; a released head has
  * every acknowledged write; a stranger never has the lease, and never keeps a holder from playing through an outage. Once the faults
  * have ended, the hand-overs end too, only a deploy interrupts a holder that gets players, and the lease is where the players arrive.
  *

@@ -1,5 +1,5 @@
 /*
- * The head of a store as a lease and as a fence: docs/internals/store.md. Properties: no tenure serves once a later one has begun; the
+ * The head of a store as a lease and as a fence: src/cluster/store/mod.rs. Properties: no tenure serves once a later one has begun; the
  * stored copy never goes back; only an acquisition changes the head's tenure; a released head has every write of its tenure, and
  * its objects were intact after the last write.
  *
@@ -12,7 +12,8 @@
  * With NOTICE=1 it may also do so beside running members that have all read its notice. With LOSSES=1 the store may lose objects.
  * A write that is repeated has the same condition, so at most one attempt lands. A read that shows it counts as a late reply.
  * `is_closed` stands for a permit id for which no permit was granted yet.
- * Left out: a second ticket after a waiver, pruning, attaching, retiring, `recover`, two writes of one node in flight, and liveness.
+ * Left out: a second ticket after a waiver, chains, pruning, attaching, retiring, `recover`, two writes of one node in flight, and
+ * liveness.
  */
 
 #ifndef NODES

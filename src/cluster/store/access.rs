@@ -4,6 +4,13 @@
 //! that node leads. A new node therefore tests its access before it becomes ready, and each voter
 //! tests it periodically. A leader whose own key is refused passes the leadership on.
 //!
+//! A node that has the store's setting and may get a vote, even a light one, is ready only once it
+//! has read the cluster's head and passed a test of writing. So no deploy replaces nodes that can
+//! use the store by nodes that cannot. Nodes must still be able to join during an outage, so the
+//! test is waived while the leader's renewals fail too. A refused key does not end by itself, as an
+//! outage does. A newcomer whose key is refused is therefore admitted only if the leader's key is
+//! refused as well, and the URL names hosts or all nodes run on one machine.
+//!
 //! Invariant: a new node waits for its access only while the cluster is better off without it.
 
 use std::sync::atomic::{AtomicBool, Ordering};

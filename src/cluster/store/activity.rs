@@ -4,6 +4,12 @@
 //! store may serve, and that should be the one to which the platform sends the players. From the
 //! program's reports, this file derives whether the process should ask for the lease, and how much
 //! it needs one that it holds. `hand_over_policy.rs` compares the two.
+//!
+//! A Node.js server reports every 2 s whether it listens and has players, so one that hangs counts
+//! as not listening. A Rust game does the same; see `src/node/hosting/game_server.rs`. A program
+//! that reports nothing, such as `quorate serve`, counts as listening, with players but no new
+//! ones. A game that calls the cluster or connects to its Redis port before it listens asks for the
+//! lease once for that purpose, because it could otherwise never start.
 
 use std::time::Duration;
 

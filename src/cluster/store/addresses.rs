@@ -3,6 +3,10 @@
 //! The leader lists the replicas' addresses in the object `head.seeds`, and a node without a leader
 //! dials them. Invariant: the list is only a hint, and a process of an unrelated service (see
 //! `owners.rs`) dials no address in it.
+//!
+//! A URL without hosts, or `QUORATE_SECRET` in its place, leaves the seeds to the node; see
+//! `src/node/config/platform.rs`. Those seeds need not list the running cluster, so the store is a
+//! second way to find it. A node dials the listed addresses only while the lease is held.
 
 use std::net::SocketAddr;
 

@@ -9,6 +9,23 @@
 //!
 //! Invariant: a chain's record is written before the chain is replaced, if the store has room for
 //! it.
+//!
+//! # Deleting objects
+//!
+//! After a head with a new snapshot is confirmed, and once an hour, the leader deletes the records
+//! that have expired, and the oldest ones beyond the history's size limit (`space.rs`). It then
+//! deletes each data object that the head does not name, if its sequence number is below that of
+//! the head's snapshot and of every remaining record. No later head can name such an object. The
+//! head names the current and the previous chain, so these two stay whatever `store_history` says.
+//!
+//! The bucket or folder may also have other programs' files, with any name, so a deletion needs two
+//! proofs that an object is ours:
+//!
+//! 1. Its name is exactly `data/SEQUENCE-ID/NUMBER`, with 16 hexadecimal digits as the id.
+//! 2. A deleted record or the spare head that is being replaced names it. Failing that, as after a
+//!    restart or a failed upload, the object is read, and must have the layout of a sealed object:
+//!    the format byte, and then a random salt. The seal itself cannot be verified, because the key
+//!    of an old chain is gone with its head.
 
 use quorate_base::time::{Timestamp, timeouts};
 use quorate_data::keyspace::{Keyspace, Limits};

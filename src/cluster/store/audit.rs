@@ -4,6 +4,15 @@
 //! The leader compares the store's listing with the objects that the copy needs, and reads them
 //! back a few at a time. Damage makes a new snapshot due. Invariant: the last node releases the
 //! lease only with a copy that has passed a check since the last write.
+//!
+//! A check runs once a minute with the default `store_loss`. It reads objects back at up to 1 KB a
+//! second on average, so one round takes 34 hours for a copy of 100 MB, and 23 days for one of
+//! 1 GB. Each object's turn follows the wall clock, so a deploy does not restart the round. A turn
+//! that passes while the cluster is down waits for the next round. Before the last node stops, it
+//! reads a chain of up to 4 MiB back in full, and checks only the listing of a larger one. Nothing
+//! checks the history until it is used.
+//!
+//! `renewal.rs` deals with a head that is itself missing, damaged or out of date.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

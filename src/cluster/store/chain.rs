@@ -4,6 +4,10 @@
 //! The data is written in *runs*. A run is a stream of frames, each with its length in 8 bytes, cut
 //! into encrypted objects. A frame is a chunk of a snapshot, or an index with its entry. Invariant:
 //! an object's name never gets other contents, so a write that lands late does no harm.
+//!
+//! A missing or damaged object stops a start, with an error that names it. `quorate recover` then
+//! continues from the intact beginning of the newest chain whose snapshot is intact, and reports
+//! the time up to which that is complete.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, stream};

@@ -15,6 +15,10 @@
 //! Invariant: release 0.5.0 reads every head. It ignores what follows a chain's key, and drops that
 //! when it writes. What remains is the same chain without its inline entries. Release 0.6.0 does
 //! the same with what follows an `Extension`, and 0.7.0 with the mark.
+//!
+//! A rollback to 0.5.0 would thus lose the inline entries. So a head gets none until a day after
+//! that release has last written it. A fleet that begins with a new store gets them at once, and so
+//! does one whose URL sets `store_loss`, because 0.5.0 refuses such a URL.
 
 use bytes::Bytes;
 use quorate_base::codec;

@@ -1,11 +1,32 @@
 //! Hands the lease in the object store to another process, for deploys in which the old and the new
 //! container cannot reach each other.
 //!
-//! Only the holder of the lease may serve. The new process asks for it by writing an object
-//! (`request.rs`), and `hand_over_policy.rs` decides. The holder lets its program save, stores its
-//! last write, and releases the lease as the last node of a cluster does; see `renewal.rs`. If the
-//! successor does not take the lease, the holder resumes. docs/internals/hand-over.md has the
-//! steps.
+//! Only the holder of the lease may serve. The new process asks for it through the store. There is
+//! no fallback to TCP, because no platform was found that passes TCP between instances but not UDP.
+//! The price is that any server of the store's owner can look like a deploy.
+//!
+//! A process takes part if its URL has no hosts, or only one loopback address. Heroku stops the old
+//! dyno first, so no process asks there. Only a cluster of one process can hand over.
+//!
+//! The asker writes the object `head.asking`, and raises a counter in it at least every 2 s
+//! (`request.rs`). The holder reads that object while a successor has announced itself
+//! (`successor.rs`). Then:
+//!
+//! 1. The holder sees the counter move, which shows that the asker is alive, and
+//!    `hand_over_policy.rs` decides whether the asker gets the lease.
+//! 2. The holder's program gets up to 15 s to save its rooms and close its sockets. A Rust game
+//!    gets as long as its rooms are saving, and a server that does not listen gets only 1 s.
+//! 3. The holder stops serving, stores its last write, and releases the head, exactly as the last
+//!    node of a cluster does (`member.rs`).
+//! 4. The asker takes the head. The former holder drops its state, and stands by.
+//!
+//! If the counter stands still for 5 s, or no acquisition follows within a minute, the holder
+//! writes a held head again and resumes. That write and the acquisition have the same condition, so
+//! only one of them lands. After a missed deadline, the holder refuses that process for ten
+//! minutes, unless players arrive only there.
+//!
+//! For 16 renewals after a hand-over, neither node serves on outage promises, because the other is
+//! waiting for the lease. After a refusal, both processes report that two instances are running.
 //!
 //! Invariant: after a release, this node serves only once it has renewed or acquired the lease
 //! again.

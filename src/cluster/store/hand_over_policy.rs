@@ -1,10 +1,43 @@
 //! Decides whether the holder of the object store's lease hands it to a process that asks for it.
 //! It does no I/O.
 //!
-//! Only the holder may serve, so the lease should go where it is needed most: to the new process of
-//! a deploy, or else to the process that the players reach. docs/internals/hand-over.md has the
-//! rules. Invariant: they decide only who serves. The lease keeps two processes from serving at
-//! once, whatever is decided here.
+//! Containers that reach each other form one cluster. Where they do not, only the holder of the
+//! lease may serve, so the lease should go where it is needed most: to the new process of a deploy,
+//! or else to the process that the players reach. Four rules decide that:
+//!
+//! 1. Only a service that owns the store gets the lease (`owners.rs`).
+//! 2. A free lease goes to any process that is there. A lease is free once it is released, once its
+//!    only holder has provably ended (`lone_holder.rs`), or 9 s after its last renewal. A process
+//!    that asks for it goes first, and the others wait 5 s longer, unless the holder has provably
+//!    ended.
+//! 3. A held lease goes to a process that needs it more than the holder does. This file implements
+//!    that rule, and `hand_over.rs` has the steps.
+//! 4. A holder that cannot renew keeps serving, unless another process may take the lease. It stops
+//!    if one has announced itself (`successor.rs`), or if it is the only container and the store
+//!    keeps refusing its key (`outage.rs`).
+//!
+//! # Comparing needs
+//!
+//! A process asks only when it could serve at once (`src/node/hosting/start.rs`), and can write to
+//! the store. The holder hands over if the asker is in a higher row of this table than the holder
+//! is. `activity.rs` tracks the facts.
+//!
+//! | need | the asker | the holder |
+//! |---|---|---|
+//! | `Deploy` | has never served, and belongs to another deployment | never has this need |
+//! | `NewPlayers` | keeps getting new players | has had a new player in the last 10 s, or has just got the lease |
+//! | `Players` | has got one new player, had players when its own lease expired, or has never served | has had a player in the last 10 s |
+//! | `Listening` | listens for players | has listened in the last 20 s |
+//! | `None` | has none of these reasons | has not listened for 20 s |
+//!
+//! If the holder does not listen, its predecessor asks before other processes do. A platform gets
+//! 15 s to switch its traffic after a hand-over, so the former holder ignores the players who reach
+//! it in that time. Where a platform names no deployment, the host name stands for it, and the host
+//! from which the holder has taken over does not count as a deploy.
+//!
+//! Invariant: the comparison decides only who serves. The lease keeps two processes from serving at
+//! once, whatever is decided here, because the holder stops and stores its last write before it
+//! releases the lease.
 
 use quorate_base::ids::{FormationId, NodeId};
 use serde::{Deserialize, Serialize};

@@ -8,8 +8,25 @@
 //! deploy for long, so a mark counts only for [`MARK_TIME`], which both sides read from the same
 //! kernel's clock.
 //!
-//! For the first [`SOLE_COPY_TIME`] of that, the holder also gives no node a copy of the state. A
-//! successor that is so quick need not wait for a call from a node with newer writes than the store.
+//! There are two locks, both only on Linux; see `src/disk/locks/kernel.rs`:
+//!
+//! | lock | proves the holder's end to |
+//! |---|---|
+//! | a socket with an abstract name | a process in the same network namespace, with the same host name and address, such as a restarted container of a pod |
+//! | the file `.holder`, if the store is a folder | a process that opens the same file on a local file system, as on a volume that two containers share |
+//!
+//! A lock counts only under the boot id that the mark names. A restarted machine proves nothing,
+//! because a copy of it may still run. A process that is merely paused still holds its locks.
+//!
+//! When a second replica arrives, the holder first renews the head without the mark. If the store
+//! fails, it gives votes again once the mark has expired, and a successor then waits for the lease
+//! as usual.
+//!
+//! A node that takes the lease usually waits 2 s for other nodes to call, because one of them may
+//! have a newer copy than the store. So for the first [`SOLE_COPY_TIME`] of a mark, the holder also
+//! gives no node a copy of the state. A successor that finds the socket free within that time, as
+//! after a prompt restart in a pod, skips that wait too. An early acquisition loses the same writes
+//! as any other, and reports that.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,6 +6,21 @@
 //! once. The same call tells the leader which store the replica is configured with, and its ticket
 //! (see `outage.rs`). Invariant: the call is sent only at feature level 5, at which every member
 //! understands it.
+//!
+//! # An orderly stop
+//!
+//! If no node stays, the others hand their votes to the leader, which serves until their sessions
+//! have ended, for up to 10 s. It then refuses calls, logs a new permit id to void all permits,
+//! uploads the rest of the log, checks the stored copy (`audit.rs`), and marks the head as
+//! released. If a small chain would be slow to replay, it waits up to 5 s for a new snapshot. A
+//! node that joins meanwhile serves only once it has renewed or taken the head.
+//!
+//! A node that is asked to stop begins no acquisition. If it has already begun to write the head,
+//! it first becomes the leader, for which it waits up to 5 s. If the whole cluster stops while a
+//! newly configured store is getting its first snapshot, the leader finishes that upload first.
+//!
+//! If the leader is killed before the release, or has no majority for 2 s, the head stays held. The
+//! next start from it then reports that writes may be lost.
 
 use std::time::Duration;
 

@@ -5,7 +5,33 @@
 //! only join the running cluster, or may only read. It does no I/O.
 //!
 //! This guards against copied environment variables, not against an attacker who has the secret.
-//! docs/internals/hand-over.md has the rules.
+//!
+//! A leader adds its service to the head, by a name such as `railway/SERVICE@ENVIRONMENT`; see
+//! `src/node/config/platform.rs`. Off the known platforms, the name is `production` with
+//! `NODE_ENV=production`, and otherwise `local`. A `local` process, a preview on Render or Heroku,
+//! and a dyno other than `web` add nothing. Two Heroku apps, or services of one name in two Cloud
+//! Run projects, cannot be told apart.
+//!
+//! - A process is an *owner* if the head or its own `QUORATE_STORE_OWNER` names its service, or if
+//!   the head names no service. It may do everything.
+//! - It is a *guest* if it may be sharing the fleet on purpose. That is so if its URL names hosts,
+//!   if it is in the owner's Railway environment, if neither is on a known platform, or if both are
+//!   on the same platform and the store is older than release 0.7. A preview is never a guest, nor
+//!   is a process in another environment of the owner's platform. A guest may join the running
+//!   cluster. It takes the lease only if it has been a member, has a copy on its machine, or runs
+//!   on a host that its URL names.
+//! - Any other process is a *stranger*. It writes nothing to the store, and says how to get a store
+//!   of its own. If it is a preview whose URL names hosts, it does not even start.
+//!
+//! A leader whose `QUORATE_STORE_OWNER` names its own service replaces the head's list by that
+//! variable. A store is adopted in this way, and not by a switch, because previews copy every
+//! variable. A copy of this one does a preview no good, since it names another service. The price
+//! is that a move to another service takes one start to learn the new name.
+//!
+//! Release 0.6 drops the list when it writes the head. The hash of its service in `head.seeds` then
+//! stands for the owner, and any other service is a guest, or a stranger if it is a preview. Only
+//! Heroku's `web` is an owner in any case. So if another service was the last to use the store with
+//! 0.6, the game must adopt the store.
 
 use serde::{Deserialize, Serialize};
 

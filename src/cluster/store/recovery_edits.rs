@@ -5,6 +5,11 @@
 //! the new lease. It makes these changes by applying ordinary entries, which are kept here, and
 //! appended to the chain before those of the new log.
 //!
+//! To make that possible, the node loads the chain even if a journal on its machine ends with the
+//! same entry. If ending one session would serve a blocked command of another dead session, it ends
+//! all sessions at once instead. That cannot be expressed as entries, so a new snapshot is then
+//! due.
+//!
 //! Invariant: replaying the chain with these entries gives exactly the state that the new Raft log
 //! begins with.
 

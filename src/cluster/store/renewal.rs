@@ -4,9 +4,53 @@
 //! The same loop begins to use a new store, releases the lease when the last node stops, and
 //! retires a store that the cluster no longer uses.
 //!
+//! The leader renews with each upload. Without new entries, it renews every 2 s or once per upload
+//! interval, whichever is longer, and every 5.5 s if it is the only replica. Before each renewal, a
+//! majority confirms the leader, and the leader applies the log up to that point. So a leader
+//! without a majority lets the lease expire.
+//!
 //! Invariant: a leader writes only over a head that no later leader has written, and only if no
 //! other cluster has acquired the lease since its own did. After any failure it reads the head
 //! again, and a read alone gives no right to serve.
+//!
+//! The one exception is a read that shows the very bytes of a write that is being repeated, which
+//! proves that this write has landed.
+//!
+//! Before its first renewal, a leader compares a chain of its own formation with its log. If the
+//! chain is longer, or ends with an entry of another leader than the log has there, the disks have
+//! gone back to an earlier state. The process then never renews that head, and `quorate recover`
+//! refuses too.
+//!
+//! # Adding and removing a store
+//!
+//! - A new fleet stores an empty snapshot, takes the absent head, and begins attached, at feature
+//!   level 5 (`src/cluster/recovery/driver/lease.rs`). Of two founders, only one wins. If a seed is
+//!   silent, the new cluster is provisional, as it is without a store. With `bootstrap_expect`, it
+//!   attaches like a running fleet.
+//! - When a running fleet gets the setting, the leader waits until all replicas have the same
+//!   address. It then stores a snapshot, creates the head, renews it, and logs the attachment.
+//!   Until then it reports a problem.
+//! - A node that lacks the setting uses the address in the state or in its journal, with its own
+//!   credentials.
+//! - When no replica has the setting any more, the leader marks the head as retired, and then
+//!   detaches. The copy of a retired head is stale, so only `quorate restore` reads it. A running
+//!   cluster of the same lineage may attach to it again.
+//! - A running fleet that finds another fleet's head stays detached and reports that, even if the
+//!   head comes from a later restore. New nodes with another secret or cluster name wait. With the
+//!   same secret and name, they count as the same fleet, and wait while the head is being renewed.
+//! - The head of a cluster that has yielded to this one is replaced after 9 s without a renewal,
+//!   provided that a running replica has brought along and merged a state as new as that head's
+//!   chain. Otherwise it counts as another fleet's head.
+//! - A restore drops the attachment that its backup has. It waits for the lease, stores its
+//!   snapshot, and takes the head.
+//!
+//! # A faulty head
+//!
+//! | finding | what the leader does |
+//! |---|---|
+//! | The head is older than one that the store has confirmed to this leader. | It continues the chain of that head, with its own tenure and higher sequence numbers, and stores a new snapshot. |
+//! | The head is gone or damaged. | If it has a permit, it writes the head anew, with a new snapshot. |
+//! | The head looks intact, but none of the leader's secrets opens it. | It leaves the head alone, and reports that. |
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

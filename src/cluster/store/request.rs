@@ -4,6 +4,9 @@
 //! The request is the object `head.asking`, and its counter shows that the asker is alive.
 //! `hand_over.rs` has the holder's side. Invariant: a request allows nothing. The asker still takes
 //! only a lease that is released or has expired.
+//!
+//! The holder stops serving for as long as a granted request is repeated. So an asker that has
+//! failed to load the stored copy stops counting until it has loaded one.
 
 use std::time::Duration;
 

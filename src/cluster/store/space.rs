@@ -5,6 +5,33 @@
 //! are deleted, and the write is repeated. Any process that writes makes room, because a starting
 //! node must write before it can lead. Invariant: no object is deleted that the current copy of the
 //! state has, or that a later write can add to it.
+//!
+//! # The size of the history
+//!
+//! The history grows with the volume of writes, however small the state is. Its oldest records are
+//! deleted before they expire if it exceeds `store_history_max`, or if it takes more of a folder's
+//! volume than is free there, which is not known on Windows. The limit is 4 GiB, unless the user
+//! has set it or `store_history`. Neither rule deletes the newest record. Lost history is logged,
+//! and is listed as a problem for an hour, unless the cause is a limit that the user has set.
+//!
+//! # A full store
+//!
+//! A bucket counts as full if it answers 507, or with one of the codes in
+//! `src/disk/object_store/s3.rs`. The writer then reads the head, deletes the first of these that
+//! exists, and tries again. That needs neither the lease nor a write.
+//!
+//! 1. Expired records, and objects that no head or record needs.
+//! 2. The oldest quarter of the records, with their objects.
+//! 3. Unfinished uploads from before this process began to lead.
+//! 4. The previous chain, once the current one has been read back intact.
+//!
+//! An upload that still does not fit removes its own objects. If it had entries, a snapshot is due,
+//! because that may be smaller. The current copy needs up to four times the size of the state, plus
+//! 32 MiB.
+//!
+//! Some services, such as `MinIO`, count their usage late, and refuse writes until they have
+//! counted again. A full bucket there can cost the whole history, which only a `store_history_max`
+//! well below the quota prevents.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -85,6 +85,11 @@ impl FleetStore {
     /// A member names the store that its cluster uses. If that is none, as with a mistyped bucket,
     /// the deploy that corrects the setting can join. A node whose setting differs from its state
     /// names neither, because either may be out of date.
+    ///
+    /// Two nodes that name different stores refuse each other in the handshake, so a preview cannot
+    /// meet production at a reused address. A node that is no member names its setting, and if its
+    /// seed has another store, it neither begins a cluster nor takes a head. Release 0.7.0 names no
+    /// store, and is not refused.
     pub(super) fn name_in_handshakes(&self) {
         let replica = &self.replica;
         let is_light = replica.state.is_light();

@@ -6,6 +6,12 @@
 //! the lease once the renewals stop. So it announces itself in the object `head.waiting`.
 //! Invariant: a leader that has read a current notice serves only for as long as its renewals
 //! allow, which ends before the lease expires.
+//!
+//! The notice has the sequence number of the head that the node has seen, and is repeated after
+//! every four renewals. The leader reads it every 10 s, and twice a second while a renewal is late.
+//! A notice is current for 16 renewals. During those, the leader asks for no outage promises, cuts
+//! its permit to that of its last renewal, and renews every 2 s. It ignores the notice once that
+//! node has a session, and after `quorate recover`.
 
 use quorate_base::codec;
 use quorate_base::ids::{FormationId, NodeId};

@@ -4,6 +4,24 @@
 //! No upload is needed if the voters are spread so that each commit is on two machines.
 //! `cluster/durability.rs` has the caller's side. Invariant: only that spread, or an upload that
 //! the store has confirmed, counts as proof.
+//!
+//! The voters are spread if no machine has a majority of them, which a replica knows without a
+//! message. Two nodes share a machine if they have the same kernel or, where that is unknown, the
+//! same host name. Copies on observers do not count. An upload counts once the store has confirmed
+//! a head whose chain reaches the leader's commit index in the caller's formation, and is not known
+//! to be damaged.
+//!
+//! The leader starts such an upload as soon as the last one is confirmed. All calls that arrive
+//! during an upload share the next one, so a call waits for one or two uploads. At most 20 start in
+//! a second. For ten minutes after a bucket has answered 429 or 409, all uploads and renewals are
+//! 1.05 s apart, so a call then waits about a second, and at most two.
+//!
+//! The entries go into the head, like those of any upload. Objects and snapshots thus follow the
+//! usual rules of `upload.rs`, which bound the time of a start. These extra heads raise the
+//! sequence number only once per upload interval, because a successor's notice expires by that
+//! number (`successor.rs`).
+//!
+//! Once a wanted entry has waited for 5 s, all requests fail at once until that entry is stored.
 
 use std::time::Duration;
 

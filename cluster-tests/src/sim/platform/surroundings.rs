@@ -56,7 +56,8 @@ pub(super) struct Access {
     /// The last times at which a running process could use the bucket, and at which none could.
     worked_at: Duration,
     failed_at: Duration,
-    /// Whether the assumption of docs/internals/hand-over.md is broken for this container.
+    /// Whether another container has reached the bucket while this one could reach neither, and had
+    /// not read its notice. That breaks an assumption in `src/cluster/store/mod.rs`.
     pub(super) has_unseen_rival: bool,
 }
 

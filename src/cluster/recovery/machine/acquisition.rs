@@ -4,6 +4,51 @@
 //! `decision/store.rs` says when. The lease is in one object, the *head*. An acquisition is a
 //! conditional write on the version that this node has watched, so it fails if the old holder has
 //! renewed. The restarted cluster serves only after its first renewal.
+//!
+//! # The steps
+//!
+//! The node with the newest copy loads it, gathers promises from the nodes that have records, and
+//! decides again. It then writes the head, on the condition that this is still the version of that
+//! decision. If the reply is lost, it repeats the write until the version has changed, and has won
+//! if the head then has its random number (`src/cluster/recovery/driver/lease.rs`).
+//!
+//! The new head keeps the chains, and gives tickets to all nodes in view. If the newest copy is on
+//! a node without a ticket, a node that has one takes the head just to give out tickets, which
+//! costs another 9 s.
+//!
+//! The new formation stays on the same branch, and skips 1,000 epochs beyond the head's. So it
+//! replaces the old formation, and a formation's epoch shows its tenure. For the same reason, a
+//! formation that begins without an acquisition never builds on an epoch that is more than 500
+//! ahead of its copy, such as one that was promised to a node that meant to take the head.
+//!
+//! A replica that reads a head of a later tenure drops its permit, and gives no more outage
+//! promises. It keeps its log until it meets the new formation, since the node that took the head
+//! may have died. If it is stopped meanwhile, it waits for no election. A leader leaves its
+//! formation at once, and the data that differs is saved in a file instead of being merged.
+//!
+//! # What an acquisition can lose
+//!
+//! An acquisition loses exactly the acknowledged writes that are neither in the chain nor in a copy
+//! that the acquiring node can reach. It reports the time up to which its state is complete.
+//!
+//! | event | what is lost |
+//! |---|---|
+//! | The cluster stops in an orderly way. | Nothing. |
+//! | At least half of the voters survive, such as either of two machines. | Nothing. |
+//! | Most voters die. | The writes that no survivor has received, and at most the age of the stored copy. |
+//! | All nodes die with their disks. | The age of the stored copy, which is an upload interval and one or two requests. It is more while the store fails, and until a new formation that could not continue the chain has stored its snapshot. |
+//! | Most voters are cut off from the acquiring node and from the store. | The writes that this node had not received, and those that the voters accept for up to 7 s after the cut. |
+//!
+//! Granting a lock is a write. If that write survives, the lock keeps its holder and its
+//! deadline. **A lock whose grant is lost can be granted again before its deadline.** Its first
+//! holder can no longer write or extend it, but may still act on outside systems. Preventing that
+//! would put the store into the path of every grant, or refuse all grants after an acquisition for
+//! as long as the longest lock can last. On exactly two machines it cannot happen once both vote,
+//! because they get the same number of votes, and so every majority includes both.
+//!
+//! A claim has an epoch for this purpose, by which outside systems can refuse a former holder. The
+//! epochs of claims follow the time, and each acquisition of a held head moves them an hour ahead,
+//! so they also exceed those of lost claims.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! The record of a cluster's store in its replicated state; see docs/internals/store.md.
+//! The record of a cluster's object store in its replicated state.
+//!
+//! `src/cluster/store/mod.rs` explains the store, and defines tenures, permits and tickets.
 
 use quorate_base::ids::{FormationId, NodeId};
 use serde::{Deserialize, Serialize};

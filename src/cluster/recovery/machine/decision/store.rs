@@ -5,6 +5,69 @@
 //! restart of the cluster must acquire the lease first, and this file says which node does so, and
 //! when. Invariant: the store's copy is used only if no reachable copy is as new, and no empty
 //! cluster begins while the store has a state or cannot be read.
+//!
+//! `src/cluster/store/mod.rs` defines the terms. A node without a leader reads the head twice a
+//! second. The chain counts as one more copy, which any node can load. Among equal copies, a node
+//! with a ticket is preferred, and then a copy on a machine.
+//!
+//! A start from journals needs no acquisition if the head belongs to a provisional cluster that is
+//! waiting for it. A restart from a copy of another tenure than the head's always needs one. An
+//! attached cluster never begins a branch.
+//!
+//! # When the head may be taken
+//!
+//! | the head | may be taken |
+//! |---|---|
+//! | is absent, and so is the spare head | when the usual rules allow an empty cluster to begin |
+//! | is released | at once |
+//! | is held by a single process that has provably ended (`src/cluster/store/lone_holder.rs`) | as below, but without the 9 s |
+//! | is held, and lists this process's ticket | when this process has seen one version of it for 9 s, and its last outage promise is over |
+//! | is held by two voters, of which DNS has dropped one (`removal.rs`) | by the other voter, at once |
+//! | is held, and does not list this process's ticket | after the same 9 s, if no silent seed counts, no node in view has a leader, and no replica in view may be cut off |
+//! | is retired, cannot be read, or is absent beside a spare head | never; a new fleet waits and says why |
+//!
+//! The 9 s count from the reply that first showed the version, and leave out the time of failed
+//! reads. After an outage of more than 5 s they start again, so that a running cluster can renew
+//! first.
+//!
+//! # Taking the head without a ticket
+//!
+//! A cluster that cannot reach the store may still be serving on outage promises, and those bind
+//! only the holders of tickets. Any other node must therefore rule out that such a cluster runs.
+//!
+//! First, no seed that might be part of it may be *silent*, which means that it neither answers nor
+//! refuses packets. If the URL names no hosts, the head says where the cluster ran. If that was one
+//! machine, no seed counts, whatever DNS lists. If it was several, a new node waits while one of
+//! those is still listed and silent. A URL that names hosts says that the fleet may run at any of
+//! them. Each silent host counts there, and so does one that refuses packets, unless the URL is a
+//! single DNS name.
+//!
+//! Second, no replica of the head's tenure may be *cut off*. A replica may be cut off if most
+//! voters in its log are silent, and it either votes or has an empty ticket list in its state. A
+//! voter does not count as silent if it is proven dead, if another process has its address, or if
+//! the URL has no hosts and the platform's DNS name does not list it as silent. Other observers do
+//! not count, or they could never continue after the loss of all voters. A node that awaits the
+//! snapshot of a new formation counts as an observer, for which one silent member of that formation
+//! is enough.
+//!
+//! A release that keeps crashing, or lacks a valid key, must not block the deploy that replaces it.
+//! So with a URL that names no hosts, a lease that has been free for 10 s waits no longer for a
+//! restarted process that cannot take it yet. On a platform, that gives up the journal in that
+//! process's container, 15 s after it was first heard of, and reports a possible loss.
+//!
+//! # When a fleet still waits
+//!
+//! | case | why it waits | until |
+//! |---|---|---|
+//! | The store fails, and the holder of a ticket is silent without proof of its death. That takes two faults within seconds, except on two machines. | That process may reach the store, and take the lease. | the store or that process returns |
+//! | No holder of a ticket is in reach, and a silent seed counts. | The fleet may be serving there on outage promises. | the seed answers, or is removed from DNS or the URL |
+//! | No holder of a ticket is in reach, and a replica may be cut off. | The silent voters may be serving on outage promises. | they return, or are proven dead |
+//! | All processes have restarted, and the store fails. | Another tenure may have begun. | the store returns |
+//!
+//! `quorate recover` ends each of these waits on the operator's word. If the store answers, it
+//! takes the head, but refuses to do so until the lease has expired. Otherwise it needs a copy on a
+//! machine. It then keeps the tenure, skips only ten epochs, empties the state's ticket list, and
+//! allows a round of outage promises.
 
 use std::cmp::Reverse;
 use std::time::Duration;
