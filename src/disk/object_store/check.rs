@@ -1,4 +1,9 @@
 //! Checks that a store honours conditional writes. Some accept the headers and ignore them.
+//!
+//! A process runs this check on an object of its own before it first writes the lease. Services
+//! express conditions in different ways, so it tries ETags with quotes, ETags without them, and
+//! generation numbers, and keeps the first form that passes. A store that passes with none counts
+//! as failing.
 
 use super::{Bucket, Cause, Condition, Error};
 

@@ -1,5 +1,9 @@
 //! Objects as the files of one folder, with `+` for each slash of a name.
 //!
+//! Each write is synced to disk, except that on Windows a power cut can undo the last ones. The
+//! file system must rename files atomically, and show each change to all nodes at once, which NFS
+//! with its default caching does not. All nodes must run as the same user.
+//!
 //! A stopped process would keep a file lock for ever, so writers use a lock that can be revoked:
 //!
 //! 1. A writer prepares `.work/ID/ID/object`, with a random `ID`.

@@ -2,6 +2,12 @@
 //!
 //! A repetition does not cancel the earlier attempts. So a lost request costs little time, and a
 //! slow store still gets its answer through.
+//!
+//! A request without an answer is repeated after 1 s, or later if the store has been slower or the
+//! object is large. The first answer counts. After a status such as 503, the pause is 0.25 s, and
+//! doubles up to 2 s. After 429 or 409, it is over a second. There are at most six attempts. All
+//! attempts of a conditional write have the same condition and the same bytes, so at most one of
+//! them lands.
 
 use std::time::Duration;
 

@@ -1,4 +1,12 @@
 //! Objects in S3 or a compatible service: addresses, signatures, and the meaning of replies.
+//!
+//! Requests are signed in the query string, which the bucket's policy must allow. The key also
+//! needs the permission to list the bucket. Without it, S3 answers "access denied" for an object
+//! that does not exist yet.
+//!
+//! `rusty-s3` signs the requests, `ureq-proto` speaks HTTP and `roxmltree` parses the replies, with
+//! `jiff` and `url` for times and addresses. They run over the TLS client of `transport`, which
+//! uses the system's root certificates, and add 12 crates to the default build.
 
 use std::fmt;
 

@@ -1,4 +1,16 @@
 //! The ways in which services differ from AWS: addresses, conditions and signatures.
+//!
+//! | service | difference |
+//! |---|---|
+//! | Ceph 16 | It expects ETags without quotes. |
+//! | Google Cloud Storage | Its conditions are generation numbers, and a request with those needs Google's own signature. It takes one write a second for an object; see `retry.rs`. |
+//! | Cloudflare R2 | It also takes one write a second for an object. |
+//! | Tigris, and Railway's buckets | The bucket goes into the host name, and each request asks for a consistent reply with `x-tigris-consistent`. |
+//! | Backblaze B2 | It has no conditional writes, and is refused with the name of the header that it lacks. |
+//!
+//! Tigris no longer documents that header. Its global and dual-region buckets are consistent only
+//! within a region, so nodes in two regions could both take a lease there. Such a fleet needs a
+//! single-region or multi-region bucket.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
