@@ -1,6 +1,13 @@
 //! Recognizes the hosting platform from its environment variables, and derives how this container
 //! finds its peers and how the platform deploys.
 //!
+//! A URL without hosts, or `QUORATE_SECRET` in its place, leaves the seeds to the node. They are
+//! its own address, which is the one that routes to the machine's name server, and the platform's
+//! DNS name for the service, if there is one. On Fly.io with a store, that is the name of the
+//! process group. The name may not exist yet, so a node without a store gives it 5 s. With a store,
+//! a URL's only name need not exist either, and nodes also find each other through the store
+//! (`src/cluster/store/addresses.rs`).
+//!
 //! Invariant: a platform is recognized only by a variable of its running containers. Its command
 //! line tool passes others to a developer's machine too.
 

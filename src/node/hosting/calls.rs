@@ -2,7 +2,7 @@
 //! reports when it has started, and saves its rooms when a new container takes over.
 //!
 //! Where the old and the new container cannot reach each other, the state passes through the
-//! *store*, a bucket or folder that both can read; see docs/internals/hand-over.md.
+//! *store*, a bucket or folder that both can read; see `src/cluster/store/hand_over.rs`.
 
 use std::future::pending;
 use std::time::Duration;

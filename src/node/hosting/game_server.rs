@@ -5,6 +5,11 @@
 //! It also reports whether the server listens and has players, which decides who gets the lease in
 //! the store (the bucket that says which containers may serve). Invariant: the rooms go first. A
 //! room that saw all its players leave might finish.
+//!
+//! The reports begin with `serve`, or once the game uses rooms. The game's seats count as its
+//! players, and each join as the arrival of a new one. A game that cannot read a match which was
+//! just handed over does not listen, so the lease returns to its predecessor
+//! (`src/api/room/takeover.rs`).
 
 use std::future::pending;
 use std::sync::Arc;

@@ -5,6 +5,24 @@
 //! is the right to serve, nobody would serve. So the node joins and copies the state, but the game
 //! decides when it goes further.
 //!
+//! | stage | the game | its node |
+//! |---|---|---|
+//! | `Held` | is loading, or is analyzing its code | is not ready, asks for no lease, and gets no vote |
+//! | `Calling` | has called the cluster, and so cannot start without it | becomes ready, and asks for the lease once the analysis is done; it still gets no vote, and its health checks fail |
+//! | `Done` | could serve at once | gets its vote, and the game's port opens after that |
+//!
+//! A lease that is free still goes to a starting node, since no other process loses it. A starting
+//! node also gets a vote if no other voter would stay, or if it is the only one that can replace a
+//! dead voter among three or more (`src/cluster/voters/plan/view.rs`).
+//!
+//! A node is held back by `defineServer` and `attach`, by a server of Colyseus 0.17 or later with
+//! `ClusterPresence` and `ClusterDriver`, and by `serve` in Rust. The closure of `serve` gets a
+//! ready node, so it begins at `Calling`. Some versions of Colyseus do not tell when they are about
+//! to listen. A node with a `ClusterDriver` then stays at `Held` until its first call, or until the
+//! process opens a port, but for at most two minutes (`bindings/node/lib/hosting/start.cjs`). Other
+//! programs do not say when they could serve. Processes that find each other on one machine need
+//! not say it, because a death is proven at once there.
+//!
 //! Invariant: the stage only advances, and a node that nobody holds back begins at the last one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
