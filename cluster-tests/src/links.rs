@@ -1,18 +1,32 @@
-//! Checks that every relative link in the Markdown pages points to an existing file and heading.
+//! Checks that every relative link in the Markdown pages points to an existing file and heading,
+//! and that every page or Rust source that a comment names exists.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-fn collect_pages(folder: &Path, pages: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if path.is_dir() && !name.starts_with('.') && name != "target" && name != "node_modules" {
-            collect_pages(&path, pages);
-        } else if name.ends_with(".md") {
-            pages.push(path);
+/// Returns the files of the repository, without those that builds and npm have made.
+fn all_files() -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    let mut folders = vec![root().to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).expect("a folder") {
+            let path = entry.expect("an entry").path();
+            if path.is_file() {
+                files.push(path);
+            } else if ![".git", "target", "node_modules"].iter().any(|name| path.ends_with(name)) {
+                folders.push(path);
+            }
         }
     }
+    files
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace")
+}
+
+fn is_page(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "md")
 }
 
 /// Returns the lines outside code blocks.
@@ -45,9 +59,7 @@ fn broken_links(text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<&str> 
 
 #[test]
 fn no_page_has_a_broken_link() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut all = Vec::new();
-    collect_pages(&root, &mut all);
+    let all: Vec<_> = all_files().into_iter().filter(|path| is_page(path)).collect();
     assert!(all.len() > 20, "{all:?}");
     for page in all {
         let text = std::fs::read_to_string(&page).expect("a page");
@@ -65,4 +77,41 @@ fn a_link_without_its_file_or_heading_is_found() {
     let text = "# Here\n[a](#here) [b](#there) [c](x.md#what-it-is-1) [d](y.md)\n```\n[e](z.md)\n```\n[f](x.md#no)";
     let read = |file: &str| (file == "x.md").then(|| "## What it *is*: 1\n".to_owned());
     assert_eq!(broken_links(text, read), ["#there", "y.md", "x.md#no"]);
+}
+
+/// Returns the paths of pages, and those of Rust files from `src`, that the comments in `text` name.
+fn paths_in_comments(text: &str) -> Vec<&str> {
+    let is_comment = |line: &&str| ["//", "/*", "* ", "# "].iter().any(|it| line.starts_with(it));
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"_-./:{}".contains(c);
+    let comments = text.lines().map(str::trim_start).filter(is_comment);
+    let words = comments.flat_map(|line| line.split(is_separator));
+    let is_checked = |word: &&str| {
+        let is_source =
+            word.starts_with("src/") && Path::new(word).extension() == Some("rs".as_ref());
+        (is_source || is_page(Path::new(word))) && !word.contains([':', '{', '}'])
+    };
+    words.map(|word| word.trim_end_matches(['.', ':'])).filter(is_checked).collect()
+}
+
+#[test]
+fn no_comment_names_a_missing_file() {
+    let mut missing = Vec::new();
+    for file in all_files().into_iter().filter(|path| !is_page(path)) {
+        // Images and other binary files have no comments.
+        let Ok(text) = std::fs::read_to_string(&file) else { continue };
+        for path in paths_in_comments(&text) {
+            // A comment names a file from the repository's root, or from a folder above itself.
+            let mut folders = file.ancestors().take_while(|folder| folder.starts_with(root()));
+            if !folders.any(|folder| folder.join(path).exists()) {
+                missing.push(format!("{} names {path}", file.display()));
+            }
+        }
+    }
+    assert_eq!(missing, [""; 0]);
+}
+
+#[test]
+fn paths_are_found_in_each_kind_of_comment() {
+    let text = "//! See `docs/a.md`.\n# docs/b.md: why\n * src/c.rs, https://d.example/e.md\nread(\"f.md\");";
+    assert_eq!(paths_in_comments(text), ["docs/a.md", "docs/b.md", "src/c.rs"]);
 }

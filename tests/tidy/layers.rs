@@ -195,7 +195,7 @@ pub(super) fn check_map(sources: &[Source]) -> Vec<Finding> {
     findings
 }
 
-/// Returns a file's module path: `a::b` for `src/a/b.rs` and `src/a/b/mod.rs`, empty for the root.
+/// Returns a file's module path: `a::b` for `a/b.rs` and `a/b/mod.rs`, empty for the root.
 pub(super) fn module_of(path: &str) -> Vec<&str> {
     let inner = path.trim_start_matches("src/").trim_end_matches(".rs");
     let mut parts: Vec<&str> = inner.split('/').collect();
