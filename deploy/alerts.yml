@@ -1,4 +1,4 @@
-# Alerts for Prometheus; docs/hosting/trouble.md says what to do about each.
+# Alerts for Prometheus; docs/fleet/troubleshooting.md says what to do about each.
 #   promtool check rules deploy/alerts.yml && promtool test rules deploy/alerts.test.yml
 # In prometheus.yml: rule_files: [alerts.yml], and scrape port 7380 of every node.
 groups:

@@ -34,7 +34,7 @@
 //! | test a game under cuts and crashes | [`testing`] |
 //! | list rooms as Colyseus does | [`presence`] |
 //!
-//! In the repository, `docs/rust/README.md` is the guide, `config/node.toml` explains each key of
+//! In the repository, `docs/embed/rust.md` is the guide, `config/node.toml` explains each key of
 //! [`Config`], and `examples/four-in-a-row` is a whole game.
 
 #[cfg(feature = "admin")]
@@ -92,20 +92,12 @@ pub use self::server::http::Routes;
 mod manual {
     #[doc = include_str!("../README.md")]
     struct Readme;
-    #[doc = include_str!("../docs/rust/README.md")]
+    #[doc = include_str!("../docs/embed/rust.md")]
     struct Rust;
-    #[doc = include_str!("../docs/rust/rooms.md")]
+    #[doc = include_str!("../docs/embed/pubsub.md")]
+    struct Pubsub;
+    #[doc = include_str!("../docs/rooms/rust.md")]
     struct RustRooms;
-    #[doc = include_str!("../docs/rust/hosting.md")]
-    struct RustHosting;
-    #[doc = include_str!("../docs/rust/presence.md")]
-    struct Presence;
-    #[doc = include_str!("../docs/guides/testing-your-game.md")]
+    #[doc = include_str!("../docs/testing/your-game.md")]
     struct TestingYourGame;
-    #[doc = include_str!("../docs/guides/following.md")]
-    struct Following;
-    #[doc = include_str!("../docs/guides/messages.md")]
-    struct Messages;
-    #[doc = include_str!("../docs/guides/claims.md")]
-    struct Claims;
 }

@@ -14,7 +14,7 @@ from servers import quorate, redis, until
 SIZE = 600
 KEYS, VALUE, SKEW = 60_000, b"v" * 500, 0.9
 RATE, TOGETHER, SAMPLES = 2_000, 20, 20
-# By the formula of docs/reference/memory.md.
+# By the formula of src/data/keyspace/cost/mod.rs.
 LIMIT = KEYS // 3 * (112 + len("key:000000") + len(VALUE))
 
 

@@ -11,6 +11,7 @@ import type { Status } from "./lib/client/status";
 export * from "./lib/driver";
 export type { PortOption, Ports, RequestHandler } from "./lib/client/ports";
 export * from "./lib/client/status";
+export type { WarningCode } from "./lib/warnings";
 
 /** How a node finds its cluster and what it is called. Without any option it joins the fleet of `QUORATE_URL` or `QUORATE_SECRET`, or else meets the other processes of this user on this machine. */
 export interface NodeOptions {

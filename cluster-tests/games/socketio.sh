@@ -46,7 +46,7 @@ for line in "${lines[@]}"; do
     echo "== Socket.IO $(node -p 'require("./node_modules/socket.io/package.json").version'): $word"
     case $word in
       types) types ;;
-      compare) SOCKET_IO_LINE=$line node $suite/compare/main.mjs "$root/docs/reference/socket.io-adapter.md" "$@" ;;
+      compare) SOCKET_IO_LINE=$line node $suite/compare/main.mjs "$root/docs/embed/socket.io.md" "$@" ;;
       balancers) node $suite/balancers.mjs "$@" ;;
       *) timeout 600 node --test-reporter=spec "$tests/$word.test.mjs" ;;
     esac

@@ -1,5 +1,5 @@
 # Plays the same games through the same event on Redis and on quorate, and fails where quorate is worse for the players.
-# The method is in docs/twin.md. --only selects rows by name, --list names them, and --gate plays a few short ones.
+# The method is in cluster-tests/docs/twin.md. --only selects rows by name, --list names them, and --gate plays a few short ones.
 # --jobs is the number of fleets at a time. --no-sticky turns sticky sessions off for Socket.IO on quorate.
 # --pass-sockets makes the game processes pass sockets, as on one machine.
 # QUORATE_TEST_SOURCE and NAPI_RS_NATIVE_LIBRARY_PATH select the package of the games. The `Fleet` is always the checkout's.

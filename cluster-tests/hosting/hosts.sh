@@ -1,4 +1,4 @@
-# Plays a game through deploys on an imitation of each host, with the settings of its recipe in docs/hosting.
+# Plays a game through deploys on an imitation of each host, with the settings of its recipe in docs/fleet.
 # --overlap limits the seconds for which a host keeps an old container beside the new one. --no-store drops QUORATE_STORE.
 # --megabytes adds that much other data to the state, and reads it back after each step.
 # --rust plays examples/four-in-a-row in place of the Colyseus game. It is built unless FOUR_IN_A_ROW names the program.
@@ -30,7 +30,7 @@ reason=$("$here/rig/network" check dnsmasq && "$here/rig/network" enter ip addre
   { echo "left out: the hosts, which need a private network with IPv6: $reason"; exit 0; }
 
 use_addon
-mirror_colyseus 0.18 cluster-tests/hosting docs/hosting src/api/room/client.js
+mirror_colyseus 0.18 cluster-tests/hosting docs/fleet src/api/room/client.js
 cd cluster-tests/hosting || exit 1
 export NODE_COMPILE_CACHE=$target/hosts/compiled
 

@@ -1,4 +1,4 @@
-# Plays a Colyseus game on machines that have only QUORATE_URL, while they come, reboot, vanish and are cut apart. docs/tools.md
+# Plays a Colyseus game on machines that have only QUORATE_URL, while they come, reboot, vanish and are cut apart. cluster-tests/docs/tools.md
 # describes it. The named values of `lost_majority` run side by side.
 # Invariant: a run changes no network of this machine. The logs stay in target/machines.
 options="[--minutes N] [wait|continue]..."

@@ -1,4 +1,4 @@
-# Moves a running deployment from a Redis to three nodes and back, as docs/redis/from-redis.md says (`move`), and breaks a bridge in many
+# Moves a running deployment from a Redis to three nodes and back, as docs/redis/migration.md says (`move`), and breaks a bridge in many
 # ways (`faults`). `files` moves RDB files and libraries of functions.
 # QUORATE_REDIS_SERVER names another Redis or a Valkey.
 # Owns: the packages under target/migration. Does not own: the checks. Invariant: what cannot be installed or started fails.

@@ -88,7 +88,7 @@ rust() {
   cp "$root/Cargo.lock" .
   cargo add --quiet --git "file://$CARGO_TARGET_DIR/install/quorate" quorate --no-default-features
   cargo add --quiet tokio --features macros,rt-multi-thread
-  example rust,no_run docs/rust/README.md >src/main.rs
+  example rust,no_run docs/embed/rust.md >src/main.rs
   test "$(wc -l <src/main.rs)" -le 12
   export CARGO_PROFILE_DEV_DEBUG=false
   cargo run

@@ -1,5 +1,5 @@
 // The warnings of this package.
-// Invariant: each has a code, which never changes its meaning, and which `docs/reference/warnings.md` explains.
+// Invariant: each has a code, which never changes its meaning, and which `warnings.d.ts` explains.
 "use strict";
 
 const REMEMBERED_MAX = 1_000;
@@ -7,7 +7,7 @@ const REMEMBERED_MAX = 1_000;
 /** @type {Set<string>} */
 const told = new Set();
 
-/** @typedef {`QUORATE_${string}`} Code */
+/** @typedef {import("./warnings.d.ts").WarningCode} Code */
 
 /** @param {Code} code @param {string} text */
 const warn = (code, text) => process.emitWarning(text, "QuorateWarning", code);

@@ -1,4 +1,4 @@
-// The list of online players of docs/guides/online-players.md, with the guide's own code on three machines.
+// The list of online players of docs/embed/bound-state.md, with the guide's own code on three machines.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -7,8 +7,9 @@ import { fileURLToPath } from "node:url";
 import { Fleet } from "quorate/testing";
 import { io } from "socket.io-client";
 
-const page = readFileSync(new URL("../../../docs/guides/online-players.md", import.meta.url), "utf8");
-const [SERVER, CLIENT] = [...page.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code);
+const page = readFileSync(new URL("../../../docs/embed/bound-state.md", import.meta.url), "utf8");
+const section = page.split("## A list of online players")[1];
+const [SERVER, CLIENT] = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code);
 const GAME = `
   import { Node } from "quorate";
   import { createAdapter } from "quorate/socket.io";

@@ -8,7 +8,7 @@ import { runToEnd } from "../../../cluster-tests/rig/launch.mjs";
 import { place } from "./cluster.mjs";
 
 const cwd = fileURLToPath(new URL("..", import.meta.url));
-const page = readFileSync(new URL("../../../docs/guides/testing-your-game.md", import.meta.url), "utf8");
+const page = readFileSync(new URL("../../../docs/testing/your-game.md", import.meta.url), "utf8");
 const SHOP = /\/\/ shop\.mjs\n(.*?)```/s.exec(page)[1];
 const program = (text) => [process.execPath, "--input-type=module", "--eval", text];
 // These fleets have no other replica.

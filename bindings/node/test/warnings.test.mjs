@@ -1,4 +1,4 @@
-// Each warning has a code, and each code a remedy in the manual.
+// Each warning has a code, and each code a remedy in `lib/warnings.d.ts`.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -19,7 +19,8 @@ test("no file emits a warning by itself", () => {
   for (const [file, text] of sources) assert.ok(!text.includes("emitWarning"), file);
 });
 
-test("the manual lists exactly the codes in use", () => {
-  const page = readFileSync(new URL("../../../docs/reference/warnings.md", import.meta.url), "utf8");
-  assert.deepEqual(codesIn(page, /^\| `(\w+)` \|/gm), codesIn(sources.join(), /\bwarn(?:Once)?\(\s*"(QUORATE_\w+)"/g));
+test("the types list exactly the codes in use", () => {
+  const types = readFileSync(new URL("../lib/warnings.d.ts", import.meta.url), "utf8");
+  const given = codesIn(sources.join(), /\bwarn(?:Once)?\(\s*"(QUORATE_\w+)"/g);
+  assert.deepEqual(codesIn(types, /\*\/\n {2}\| "(\w+)"/g), given);
 });

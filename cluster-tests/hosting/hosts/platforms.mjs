@@ -1,4 +1,4 @@
-// What each host does in a deploy, by its documentation, and what its recipe in docs/hosting sets.
+// What each host does in a deploy, by its documentation, and what its recipe in docs/fleet sets.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { load } from "js-yaml";
@@ -12,9 +12,10 @@ import { load } from "js-yaml";
 /** An assumption for DNS that spans machines. It outlasts a restart, so a replacement sees the dead address. */
 const STALE_SECONDS = 5;
 
-/** Returns the code blocks of a recipe as one text. @param {string} name */
-function codeOf(name) {
-  const recipe = readFileSync(new URL(`../../../docs/hosting/${name}.md`, import.meta.url), "utf8");
+/** Returns the code blocks of a recipe as one text. @param {string} heading @param {string} [page] */
+function codeOf(heading, page = "hosts") {
+  const text = readFileSync(new URL(`../../../docs/fleet/${page}.md`, import.meta.url), "utf8");
+  const recipe = text.split(/^## /m).find((section) => section.startsWith(`${heading}\n`)) ?? assert.fail(heading);
   return [...recipe.matchAll(/^```\w+\n(.*?)^```/gms)].map(([, code]) => code).join("\n");
 }
 
@@ -27,7 +28,7 @@ const settingsOf = (code) =>
 
 /** @param {string[]} without the variables to leave out @returns {Platform} */
 function railway(without = []) {
-  const code = codeOf("railway");
+  const code = codeOf("Railway");
   const settings = settingsOf(code);
   for (const name of without) delete settings[name];
   const name = "game.railway.internal";
@@ -55,7 +56,7 @@ function railway(without = []) {
 
 /** @param {boolean} isFree @returns {Platform} */
 function render(isFree) {
-  const [service] = load(codeOf("render")).services;
+  const [service] = load(codeOf("Render")).services;
   const name = "game-discovery";
   return {
     settings: Object.fromEntries(
@@ -85,7 +86,7 @@ function render(isFree) {
 
 /** @param {string} [strategy] in place of the recipe's @returns {Platform} */
 function fly(strategy) {
-  const code = codeOf("fly");
+  const code = codeOf("Fly.io");
   const isRolling = (strategy ?? find(code, /strategy = "(bluegreen|rolling)"/)) === "rolling";
   return {
     settings: settingsOf(code),
@@ -112,7 +113,7 @@ function fly(strategy) {
 
 /** @returns {Platform} */
 function heroku() {
-  const code = codeOf("heroku");
+  const code = codeOf("Heroku");
   return {
     settings: settingsOf(code),
     variables: () => ({ DYNO: "web.1" }),
@@ -126,7 +127,7 @@ function heroku() {
 
 /** @returns {Platform} */
 function cloudRun() {
-  const code = codeOf("cloud-run");
+  const code = codeOf("Cloud Run");
   return {
     settings: settingsOf(code),
     variables: ({ release }) => ({ K_SERVICE: "game", K_CONFIGURATION: "game", K_REVISION: `game-${release}` }),
@@ -146,7 +147,7 @@ function cloudRun() {
 
 /** Follows the rollout of `@colyseus/tools`. @returns {Platform} */
 function colyseusCloud() {
-  const code = codeOf("colyseus-cloud");
+  const code = codeOf("Colyseus Cloud");
   return {
     settings: settingsOf(code),
     // Colyseus joins the two names to a public address, which is that of the proxy.
@@ -172,7 +173,7 @@ function colyseusCloud() {
 
 /** @returns {Platform} */
 function compose() {
-  const { game } = load(codeOf("compose")).services;
+  const { game } = load(codeOf("Docker Compose", "self-hosting")).services;
   return {
     settings: game.environment,
     command: game.command,

@@ -202,7 +202,7 @@ async function staysHalted() {
   for (const { node } of await statuses()) assert.match(`${node.state}: ${node.reason}`, /^halted: .*recover/s);
 }
 
-/** The remedy of docs/hosting/recovery.md. */
+/** The remedy of docs/fleet/recovery.md. */
 async function recover() {
   const [{ machine, program }] = games();
   const command = [process.env.QUORATE_BIN, "recover"];

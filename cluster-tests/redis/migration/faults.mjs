@@ -1,5 +1,5 @@
 // A bridge whose link, node or Redis fails, or which is used in the wrong way: `node faults.mjs`.
-// Owns: one case for each promise of docs/redis/from-redis.md. Invariant: each case has servers of its own.
+// Owns: one case for each promise of docs/redis/migration.md. Invariant: each case has servers of its own.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";

@@ -1,4 +1,4 @@
-// The steps of docs/redis/from-redis.md under load, there and back: `node move.mjs KEYS`.
+// The steps of docs/redis/migration.md under load, there and back: `node move.mjs KEYS`.
 // Owns: their order and their figures. Invariant: after each step the fleet is one pool, and no command has failed.
 import assert from "node:assert/strict";
 import { digests, fill } from "./data.mjs";

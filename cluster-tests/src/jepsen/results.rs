@@ -13,7 +13,7 @@ const FILE: &str = "result.json";
 const EXPLANATION: &str = "\
 - An **operation** is one request of a client. Those that failed or timed out during a fault count too.
 - A **fault** counts only once the test has seen its effect. [Each family](docs/faults.md) has several kinds.
-- A **lost write** was acknowledged, and is missing from the last read of its set or list. The [checkers](docs/partition-tests.md#checkers) \
+- A **lost write** was acknowledged, and is missing from the last read of its set or list. The [checkers](docs/jepsen.md#checkers) \
 judge all other operations too, and their result is the verdict.
 - An **outage** is a time in which no node acknowledged a write. A cluster refuses writes for as long as it has no majority, so the \
 faults that kill, pause or cut apart a majority cause an outage of their own length, and of the restart.

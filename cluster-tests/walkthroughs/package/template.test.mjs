@@ -1,4 +1,4 @@
-// A TypeScript project with the layout, packages and scripts of Colyseus' template, set up by docs/reference/colyseus.md alone.
+// A TypeScript project with the layout, packages and scripts of Colyseus' template, set up by docs/embed/colyseus.md alone.
 // It covers a developer's first day: two terminals, tests, a hang, a second game.
 // Invariant: `src/app.config.ts` is that page's block, unchanged.
 import assert from "node:assert/strict";
@@ -16,7 +16,7 @@ const { Client } = require("@colyseus/sdk");
 const { ClusterDriver, ClusterPresence } = require("quorate");
 
 const CONFIG = /```ts\n(\/\/ src\/app\.config\.ts\n[^]*?)```/.exec(
-  readFileSync(new URL("../../../docs/reference/colyseus.md", import.meta.url), "utf8"),
+  readFileSync(new URL("../../../docs/embed/colyseus.md", import.meta.url), "utf8"),
 )[1];
 
 /** Runs a server on a free port; returns its terminal and a client. */

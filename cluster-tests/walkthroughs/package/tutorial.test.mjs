@@ -1,4 +1,4 @@
-// Follows docs/guides/tutorial.md on one machine: its files and commands are read from the page, with other ports.
+// Follows docs/rooms/tutorial.md on one machine: its files and commands are read from the page, with other ports.
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import { once } from "node:events";
@@ -10,7 +10,7 @@ import { freePort, killAll, newFolder, Program } from "../../rig/launch.mjs";
 import { expect } from "../../rig/steps.mjs";
 
 const [port, http] = [await freePort(), await freePort()];
-const page = readFileSync(new URL("../../../docs/guides/tutorial.md", import.meta.url), "utf8")
+const page = readFileSync(new URL("../../../docs/rooms/tutorial.md", import.meta.url), "utf8")
   .replaceAll("2567", port)
   .replaceAll("7380", http);
 const blocks = (language) =>

@@ -1,6 +1,6 @@
 // Plays one scenario, and logs what the game and each player observe. The mode is "plain", "movable" or "moved".
 //
-// The logs of all modes must be equal. So the plain mode imitates the differences that docs/reference/differences.md
+// The logs of all modes must be equal. So the plain mode imitates the differences that colyseus.d.ts
 // allows, and the comments that begin with "Allowed" mark each of them.
 "use strict";
 
@@ -269,7 +269,7 @@ class Play {
 
   /**
    * Pings a player as the transport would, if the game shifts its array of primitives. The server can send exactly that
-   * difference only if it knows the client's array. See docs/reference/returning-clients.md.
+   * difference only if it knows the client's array. See `movable` in colyseus.d.ts.
    */
   async #confirmPatches(player) {
     if (player.status !== "in" || !JSON.stringify(this.game).includes("pile.shift")) return;

@@ -1,6 +1,6 @@
 // A game whose rooms move by the hooks, with something of everything in their state.
 // It writes a line to `place.journal` for each claim and each acknowledged save.
-// Invariant: the game uses only what docs/guides/moving-rooms.md describes.
+// Invariant: the game uses only what docs/rooms/movable.md describes.
 import { appendFileSync } from "node:fs";
 import { Room, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, SetSchema, StateView, view } from "@colyseus/schema";

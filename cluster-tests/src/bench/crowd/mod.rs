@@ -1,7 +1,7 @@
 //! A large fleet on real sockets, many nodes in each process, beside a small one.
 //!
 //! This file has the phases. `fleet` controls the processes, `worker` is one of them, and `game`
-//! makes the calls at one node. `docs/tools.md` explains the figures.
+//! makes the calls at one node. `cluster-tests/docs/tools.md` explains the figures.
 
 mod fleet;
 mod game;
