@@ -36,6 +36,31 @@
 //!
 //! In the repository, `docs/embed/rust.md` is the guide, `config/node.toml` explains each key of
 //! [`Config`], and `examples/four-in-a-row` is a whole game.
+//!
+//! # Cargo features
+//!
+//! All features are optional, and none changes what is replicated. The default ones build the
+//! `quorate` program, so a crate that embeds a node should set `default-features = false`.
+//!
+//! | feature | default | adds |
+//! |---|---|---|
+//! | `redis` | yes | `RedisPresence` and `RedisDriver`, which use a real Redis |
+//! | `cli` | yes | what the `quorate` program needs |
+//! | `admin` | with `cli` | `status`, `backup` and the other commands that the program shares with the npm package |
+//! | `jemalloc` | yes | the allocator of the `quorate` program. The library always uses that of your program. |
+//!
+//! # Hidden items
+//!
+//! Some public items are hidden from this reference. The untyped API (`Node::command`,
+//! `Node::execute` and the module `command`) still works, but returns a refused command as
+//! `Ok(Reply::Error(..))`, and not as an `Err`. Prefer `Db`.
+//!
+//! The module `adapters` is hidden too. Two of its types are meant for programs:
+//!
+//! - `adapters::http::Handler` serves the status page, the health checks and the metrics from your
+//!   own HTTP server; see `Builder::http`.
+//! - `adapters::PrivateRedis` opens a Redis port for the clients inside your process; see
+//!   `Builder::redis`.
 
 #[cfg(feature = "admin")]
 #[doc(hidden)]

@@ -97,7 +97,7 @@ impl Builder {
     }
 
     /// Joins the fleet of a URL such as `quorate://SECRET@game.internal`, and ignores
-    /// `QUORATE_URL`.
+    /// `QUORATE_URL`. `quorate::node::config::Url` describes its parts and options.
     pub fn url(mut self, url: &str) -> Self {
         self.url = self.defer_error(url.parse::<Url>().map_err(Error::from));
         self
@@ -111,8 +111,16 @@ impl Builder {
 
     /// Serves the status page, health checks and metrics at `address`.
     ///
-    /// The processes of a machine may share an address: one serves it, and another takes over when
-    /// it exits. With port 0, [`Node::http_address`] returns the assigned port.
+    /// The processes of a machine may share an address. The first one serves it. When that one
+    /// exits, another takes over within 200 ms, or within a second if it is a light node, and
+    /// clients must reconnect. A process that is frozen keeps the port. If an unrelated program
+    /// holds it, the node logs a warning after some seconds, and keeps trying. With port 0,
+    /// [`Node::http_address`] returns the assigned port.
+    ///
+    /// On a shared port, `/readyz`, `/status` and `/metrics` describe only the process that serves
+    /// it. To monitor every process, give each its own port, or mount
+    /// `quorate::adapters::http::Handler` in your own HTTP server. That handler is read-only and
+    /// has no authentication. It shows addresses, rooms and keys, so put it behind your own login.
     pub fn http(mut self, address: impl ToSocketAddrs) -> Self {
         self.http = self.defer_error(resolve("http", address));
         self
@@ -121,6 +129,10 @@ impl Builder {
     /// Serves the Redis protocol at `address`, shared as with [`Builder::http`]. An address that
     /// other machines reach needs a password under `[resp]` in the [configuration
     /// file](Builder::config_file).
+    ///
+    /// For a Redis client inside this process, `quorate::adapters::PrivateRedis` opens a port on
+    /// loopback with a random password. That port is not shared, so the exit of another process
+    /// never disconnects the client.
     pub fn redis(mut self, address: impl ToSocketAddrs) -> Self {
         self.redis = self.defer_error(resolve("redis", address));
         self
@@ -150,8 +162,12 @@ impl Builder {
         self
     }
 
-    /// Reads all other settings from a TOML file, in place of [`Builder::config`]. A table `[http]`
-    /// or `[resp]` opens its port.
+    /// Reads all other settings from a TOML file, in place of [`Builder::config`].
+    /// `config/node.toml` in the repository explains every key.
+    ///
+    /// A table `[http]` or `[resp]` opens its port, unless it has `enabled = false`.
+    /// `Builder::http` and `Builder::redis` then replace only the address, and the table's
+    /// passwords and TLS stay. A `Config` from `Config::read` opens no port.
     pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
         let path = path.as_ref();
         let invalid = |why: &dyn Display| config_error(format_args!("{}: {why}", path.display()));

@@ -59,9 +59,68 @@ impl Db {
 
     /// Returns a handle whose writes are bound to this process.
     ///
-    /// When the process leaves or dies, its keys, fields and members are removed on all nodes, and
-    /// its increments are subtracted from counters. Lists, stream entries and float increments are
-    /// not bound.
+    /// When the process leaves or dies, the cluster removes all of its bound state in one atomic
+    /// step, and what other processes wrote stays. Any process reads and deletes these keys with
+    /// the usual commands. `docs/embed/bound-state.md` is the guide, and says how soon a death is
+    /// noticed.
+    ///
+    /// You can bind strings, hash fields, members of sets and sorted sets, and integer increments.
+    /// Lists, stream entries and float increments are written, but not bound.
+    ///
+    /// # Several writers
+    ///
+    /// - A string or a hash field belongs to its last writer. If process B binds a field that A had
+    ///   bound, the field stays when A ends.
+    /// - A member of a set or a sorted set stays until all processes that added it have ended.
+    /// - An increment belongs to its writer, and only that writer's share of the counter is undone.
+    /// - If an ordinary write overwrites a bound value, the value is no longer bound, and stays.
+    ///
+    /// To learn which fields or members were removed with a process, use `Db::follow`. Keyspace
+    /// notifications name only the keys.
+    ///
+    /// # A process that comes back
+    ///
+    /// A process that was only stalled or cut off restores its bound state when it returns. It
+    /// skips each key or field that has another value by then. `Event::SessionRenewed` reports what
+    /// was restored and what was not.
+    ///
+    /// # A removal that fails
+    ///
+    /// During a network partition or an outage, a call such as `hdel` fails with `UNKNOWN`,
+    /// `TRYAGAIN` or `CLUSTERDOWN`. You need not repeat it for a value that the same node has
+    /// bound. The node remembers the removal, and does not restore the value. If its session has
+    /// survived the outage, it removes the value as soon as the cluster works again. So for a
+    /// node's own bound values, a removal takes effect even if its error says that it had none.
+    ///
+    /// This applies only to calls that name the values to discard:
+    ///
+    /// | the failed call | the node's own bound values |
+    /// |---|---|
+    /// | `DEL`, `UNLINK`, `GETDEL`, `HDEL`, `HGETDEL`, `SREM` or `ZREM`, also in a transaction that only removes; a driver's removal of a room | They are removed. |
+    /// | `ZREMRANGEBYSCORE`, `ZREMRANGEBYLEX`, `ZREMRANGEBYRANK key 0 -1`, `DELEX` with `IFEQ` or `IFNE`; `EXPIRE` or `HEXPIRE` with 0 | They are removed if they match. |
+    /// | a removal in a transaction that has other writes | They are not restored, but they stay if the session has survived. |
+    /// | a transaction with `WATCH`, or any call of a Redis user other than `default` | They stay, because the condition or the permission may no longer hold. |
+    /// | a pop, a move, a rename, a script, a flush, or any other removal by rank or condition | They stay, because the call names no value to discard, and a popped one would reach no caller. |
+    ///
+    /// - If the node binds the value again and that write takes effect, the earlier removal no
+    ///   longer applies. After a bound script, that holds for all of the script's keys.
+    /// - Other writers keep their values. A string or a field that another process has bound
+    ///   meanwhile stays, and a counter loses only this node's share. A member that another process
+    ///   has added too stays until that process ends.
+    /// - A race of one round trip remains. If the session has survived, the node checks who holds a
+    ///   member, and then removes it, so an add in between is removed too. In a hash that changes
+    ///   all the time, the same goes for an ordinary write to the field. A call that ended in
+    ///   `UNKNOWN` may also still take effect by itself, like any write.
+    /// - The node remembers up to 64 MiB of removals, which is about 200,000. It soon forgets those
+    ///   that name nothing that it has bound. Beyond that limit it logs an error, and further
+    ///   removals must be repeated.
+    ///
+    /// # Consumers of streams
+    ///
+    /// A bound `XREADGROUP`, `XCLAIM` or `XAUTOCLAIM` binds the consumer. When its process ends,
+    /// its pending entries count as idle for an infinite time, so the next `XAUTOCLAIM` of another
+    /// worker gets them without waiting. Nothing is deleted. The binding ends if a client reads as
+    /// that consumer without binding.
     #[must_use]
     pub fn bound(&self) -> Self {
         Self { binding: Binding::Node, ..self.clone() }
@@ -108,6 +167,9 @@ impl Db {
     ///
     /// This does not wait for other nodes; use [`Node::publish`] to count receivers. In a
     /// transaction, the message is sent only if the transaction takes effect.
+    ///
+    /// `Node::publish` describes how messages are ordered, and `Node::subscriber` when they can be
+    /// lost.
     pub fn publish(&self, channel: impl Arg, payload: impl Arg) -> Call<()> {
         let command = || {
             let channel = channel.to_bytes()?;

@@ -17,6 +17,10 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields)]
 pub struct Bind {
     /// A Redis glob pattern (`*`, `?`, `[…]`, `\`). Required.
+    ///
+    /// It applies in all databases, and is matched against the whole key, including any prefix that
+    /// a client adds. A command that writes several keys is bound only if all of them match a
+    /// pattern.
     pub key: String,
     /// The owner of a Redis client's writes; by default, its connection. Writes through
     /// [`Db`](crate::Db) are always bound to the node.

@@ -46,9 +46,34 @@ pub enum ClaimError {
     NotDurable(DurableError),
 }
 
-/// Exclusive ownership of a name, which ends with this process's session.
+/// A cluster-wide lock on a name, which can also store a saved state for the next owner.
 ///
-/// Dropping the claim releases the name and keeps the saved state.
+/// `Node::claim` creates one. If the owner dies, the name becomes free, and the next owner gets the
+/// last save. There is no TTL to renew. Dropping the claim releases the name and keeps the saved
+/// state. `docs/embed/claims.md` is the guide.
+///
+/// `Node::claim`, `save`, `release` and `finish` each cost one write.
+///
+/// # Losing a claim
+///
+/// A process loses its claims when its session ends: when it leaves, dies, or is stopped or cut off
+/// from the cluster for `cluster.session_timeout`. Unlike bound state, a claim does not come back
+/// when the process recovers. The process must claim the name again.
+///
+/// A process that is cut off keeps running, and does not know yet that it has lost the claim.
+/// `Event::Halted` is the earliest hint. To be safe, save a decision and await the save before you
+/// act on it, because the cluster refuses the saves of a former owner. When you write to another
+/// database, use `Claim::epoch` as a fencing token.
+///
+/// # Limits
+///
+/// - Claims are not keys. `FLUSHALL` does not delete them, and RDB files do not contain them.
+/// - A name is limited by `cluster.key_max`, and a saved state by `cluster.value_max`. Both count
+///   towards `cluster.state_max`.
+/// - Names that begin with `\0quorate:`, where `\0` is a zero byte, are reserved for quorate.
+/// - A saved state is deleted after an hour without an owner. `Node::claim_keeping` sets another
+///   time.
+/// - A saved state that crashes one owner after another is discarded; see `Claim::is_given_up`.
 #[derive(Debug)]
 pub struct Claim {
     node: Node,
@@ -92,8 +117,25 @@ impl Claim {
         &self.name
     }
 
-    /// Returns a fencing token greater than that of every earlier claim. Pass it to external
-    /// stores, so that they can reject a former owner.
+    /// Returns a fencing token that is greater than that of every earlier claim, of any name.
+    ///
+    /// Send it with each write to another database, and have that database refuse an epoch below
+    /// the highest that it has seen for this name. A former owner can then no longer write there.
+    ///
+    /// An epoch is the cluster's time in microseconds, and fits exactly in a JavaScript number.
+    ///
+    /// # After a recovery or a split
+    ///
+    /// Two rare events weaken the order of epochs; `docs/fleet/recovery.md` describes both.
+    ///
+    /// A recovery from a lost majority may lose the last saves. New epochs are still higher than
+    /// those of all surviving processes. They are also higher than those of the dead processes,
+    /// unless one of the lost writes had moved the cluster's Unix time forward.
+    ///
+    /// In a split, two parts of the fleet run as separate clusters. A name can then have an owner
+    /// on each side, and only the machines' clocks order their epochs. Once the sides have merged,
+    /// new epochs are higher than those of both. A claim that survives the merge keeps its old
+    /// epoch, so your database may refuse it. In that case, release the name and claim it again.
     #[must_use]
     pub const fn epoch(&self) -> u64 {
         self.epoch
@@ -105,8 +147,12 @@ impl Claim {
         self.saved.as_ref()
     }
 
-    /// Returns `true` if the saved state was discarded because five consecutive owners died soon
-    /// after receiving it.
+    /// Returns `true` if the cluster has discarded the saved state, because it may have crashed the
+    /// previous owners.
+    ///
+    /// A bad saved state must not crash one process after another forever. So if five owners in a
+    /// row each die within a minute of claiming the name, and without saving, the next claim starts
+    /// without a state.
     #[must_use]
     pub const fn is_given_up(&self) -> bool {
         self.is_given_up
@@ -128,12 +174,17 @@ impl Claim {
         async move { while lost_rx.changed().await.is_ok() {} }
     }
 
-    /// Replaces the saved state that the next owner receives. From feature level 4 on, only the
-    /// difference to the last save is sent if that is much smaller.
+    /// Replaces the saved state that the next owner receives.
+    ///
+    /// A save sends only its difference from the previous save, if that one has succeeded and the
+    /// difference is at most half the size of the state. The claim keeps the previous save in
+    /// memory for this. Inserted and moved bytes are recognized, but compressing or encrypting the
+    /// state hides which parts are unchanged. A state below 128 bytes is always sent whole, and so
+    /// is any state in a cluster below feature level 4.
     ///
     /// # Errors
-    /// Returns [`ClaimError::Lost`] if the claim has ended. After other errors it may still be
-    /// held.
+    /// Returns [`ClaimError::Lost`] if the claim has ended. After any other error, this process may
+    /// still own the name, so keep the claim and try again.
     ///
     /// # Cancel safety
     /// A cancelled call may still take effect.
@@ -157,7 +208,8 @@ impl Claim {
         consensus.await_durable(since).boxed().await.map_err(ClaimError::NotDurable)
     }
 
-    /// Releases the name, atomically saving `state` if given.
+    /// Releases the name, and keeps the saved state for the next owner. If `state` is given, it is
+    /// saved in the same step.
     ///
     /// # Errors
     /// See [`Claim::save`].
@@ -247,6 +299,9 @@ impl Drop for Claim {
 impl Node {
     /// Claims a name with one write. Returns `None` if it is already owned, even by this process.
     ///
+    /// This does not wait for the name to become free. `Node::vacant` reports the names that have
+    /// lost their owner.
+    ///
     /// # Errors
     /// Fails if the name exceeds `cluster.key_max`, the state is full, a member runs an older
     /// release, or the cluster does not reply. A name acquired despite the error is released.
@@ -272,7 +327,7 @@ impl Node {
         self.take_claim(name, keep, true).await
     }
 
-    /// Claims a name. The page tells of the change of owner only if it `is_move`.
+    /// Claims a name. The status page shows the change of owner only if `is_move` is set.
     pub(crate) async fn take_claim(
         &self,
         name: &[u8],
@@ -367,8 +422,13 @@ impl Node {
     /// Returns a stream of the names under `prefix` that have a saved state and no owner: first the
     /// existing ones, then each new one.
     ///
-    /// One node, chosen by the name, reports it at once, and the others about 0.1 s later. So
-    /// processes that claim what they are told get similar shares.
+    /// Use this to take over the work of processes that have ended. It does not report a name whose
+    /// owner died before its first save. A job that must always run somewhere should therefore use
+    /// `Node::singleton`, or try `Node::claim` at intervals, which costs one write each time.
+    ///
+    /// The stream spreads the work over the cluster. One node, chosen by the name, reports it at
+    /// once, and the others 75 to 150 ms later, or more on a slow network. Without that delay, the
+    /// leader would win most claims. `Vacant::without_delay` turns it off.
     #[must_use]
     pub fn vacant(&self, prefix: &[u8]) -> Vacant {
         Vacant::new(self, prefix)

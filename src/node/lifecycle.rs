@@ -88,6 +88,14 @@ impl Node {
     /// Dropping the future early can lose the state, as a kill would. A node that has
     /// [failed](Node::stopped) has nothing to hand over or save.
     ///
+    /// You need not remove the node from the cluster. If another node must first receive the state,
+    /// this waits without a timeout, and logs why. The last node waits in the same way until the
+    /// store, if there is one, has every write.
+    ///
+    /// A write of this program that is still running when the node stops fails with `UNKNOWN`, so
+    /// await your writes first. The node's Redis port begins no more commands after the hand-over,
+    /// and answers the writes that it has begun before it closes their connections.
+    ///
     /// Afterwards the node's ports and its data folder are free for another node. Its memory is
     /// freed with its last handle.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
@@ -120,6 +128,10 @@ impl Node {
     /// The nodes that stay get a majority of the votes, so the process may be killed in between.
     /// This node keeps its vote if the cluster would otherwise survive fewer failures, as when it is
     /// one of three. If all nodes are draining, they vote as usual.
+    ///
+    /// This lets a game finish its matches before it exits. `Builder::serve` and `Builder::run`
+    /// take all steps of a shutdown for you. Any other program calls this method, finishes its
+    /// work, calls `Node::hand_over`, closes its own ports, and then calls `Node::leave`.
     ///
     /// Returns when the votes have moved, when no other node stays, when the drain is
     /// [cancelled](Node::cancel_drain), or after 10 s without a leader. A successor that the

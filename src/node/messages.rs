@@ -83,6 +83,36 @@ impl Node {
     /// The future resolves to the cluster-wide number of subscriptions that received the message,
     /// like Redis' `PUBLISH`. It need not be awaited.
     ///
+    /// That count never includes a node whose session has ended, although the message may be kept
+    /// for it.
+    ///
+    /// # Order
+    ///
+    /// The messages of one publisher arrive in order, and at most once. They are not replicated
+    /// through Raft, so they have no order with writes, except for a subscriber that is causal
+    /// (`Subscriber::causal`). When a publish has returned, its message may still be on its way to
+    /// other nodes. A subscriber there can therefore get the reply to a later command first.
+    ///
+    /// # Messages of scripts and transactions
+    ///
+    /// A message that a script publishes is replicated together with the script's writes. The same
+    /// applies to a transaction that writes or watches keys. Such messages arrive after their
+    /// writes and in the same order, even if the node that received the command dies.
+    ///
+    /// - Later messages from the same caller wait for the replicated one, for up to
+    ///   `pubsub.causal_wait_max`.
+    /// - If an ordinary message must arrive before a replicated one, first await its count of
+    ///   receivers. If the connection to a node breaks just then, the replicated message may still
+    ///   reach that node first.
+    /// - A node that lags behind can deliver the message to a subscriber that subscribed just after
+    ///   it was published.
+    /// - The message is reported as lost, with `Cause::Links`, in three cases: a node catches up
+    ///   from a snapshot and so skips it, a node has 64 MiB of such messages queued, or the message
+    ///   exceeds that node's `pubsub.message_max` or `pubsub.name_max`.
+    /// - On the Redis port, this order does not hold for a transaction that also subscribes or
+    ///   unsubscribes, or that a bridge sends to Redis. Such a transaction publishes ordinary
+    ///   messages after its writes.
+    ///
     /// # Errors
     /// Fails if the message is too large. Nothing is delivered in that case.
     pub fn publish(
@@ -109,8 +139,10 @@ impl Node {
     /// Publishes a message as one QUIC datagram per interested node, and returns the number of
     /// local subscriptions reached.
     ///
-    /// Use this for state that the next message replaces, such as positions. Messages may be lost
-    /// silently, but are never reordered within a channel. Subscribe with
+    /// Use this for state that the next message replaces, such as positions. The channel's name and
+    /// the payload may have 1,100 bytes together. Losses are counted in the node's statistics, but
+    /// are not reported to subscribers. A message never arrives after a newer one from the same
+    /// publisher on the same channel. Subscribe with
     /// [`Policy::LatestOnly`](quorate_net::pubsub::Policy::LatestOnly) to replace queued messages too.
     ///
     /// # Errors
@@ -129,6 +161,23 @@ impl Node {
     /// Subscribe after [`Node::ready`] returns to receive every later publish from any node. A
     /// [causal](Subscriber::causal) subscriber delays each message until this node has applied the
     /// publishing node's earlier writes, so that a [local read](crate::Db::local) sees them.
+    ///
+    /// # Lost messages
+    ///
+    /// When the connection between two nodes breaks, as when a process is stopped or cut off, the
+    /// publisher keeps the messages, and delivers them in order once it is back. It keeps up to
+    /// `pubsub.outbox_max` (32 MiB) for each node, and for up to 60 s after that node's session has
+    /// ended. A subscription that is made during the break may get those messages too, although
+    /// they are older than it.
+    ///
+    /// Messages are lost beyond these limits, when a subscriber is too slow, or when a process
+    /// ends. A broken connection also loses those under way if either end is a light node. The
+    /// subscriber gets `Delivery::Lost` before its next message. If you keep a copy of some data up
+    /// to date through messages, read that data again after a loss, or use `Db::follow` instead.
+    ///
+    /// The number of lost messages is unknown if a process has died with unsent messages, or if
+    /// this process was out of the cluster for `cluster.session_timeout`. `INFO pubsub` and the
+    /// metrics have the totals of a node.
     #[must_use]
     pub fn subscriber(&self) -> Subscriber {
         self.pubsub().subscriber()
@@ -138,6 +187,10 @@ impl Node {
     /// its reply.
     ///
     /// Costs one round trip between nodes, plus one if a responder must first be located.
+    ///
+    /// The responder can be anywhere in the cluster, and is added with `Node::respond`. Several
+    /// responders on the same node take turns. Redis clients send `QUORATE.REQUEST channel payload
+    /// timeout-ms`.
     ///
     /// # Errors
     /// Fails immediately if the channel has no responder or its process is known to be dead. See
@@ -193,6 +246,19 @@ impl Node {
     }
 
     /// Sets this node's keyspace notifications, until it stops or a client sets them cluster-wide.
+    ///
+    /// The flags, the names of the events and their order are the same as in Redis. `CONFIG SET
+    /// notify-keyspace-events` applies to all nodes, and from then on overrides the setting
+    /// `node.notify_keyspace_events`.
+    ///
+    /// - All notifications of a transaction arrive together.
+    /// - `expired` is sent when the cluster removes the key, whether or not a client reads it.
+    /// - The flag `m` (key misses) covers only reads. Redis also reports the misses of commands
+    ///   that write.
+    /// - A node that is starting sends no notifications until it has caught up with the cluster. If
+    ///   it cannot send some later on, subscribers get `Delivery::Lost` with `Cause::Keyspace`.
+    /// - A node with flags of its own keeps a copy of the state from then on. If it cannot, as with
+    ///   `copy=never`, it logs a warning, and you need `CONFIG SET` instead.
     pub fn set_notify_flags(&self, flags: Flags) {
         self.0.notifier.set_flags(flags);
     }
@@ -210,6 +276,8 @@ impl Node {
 
     /// Listens for byte streams that nodes open to `service` on this node.
     ///
+    /// Up to 4,096 streams can wait for `Listener::accept`. Further ones are refused.
+    ///
     /// # Errors
     /// Fails if `service` already has a listener here, or its name exceeds 255 bytes.
     pub fn listen(&self, service: &[u8]) -> Result<Listener, tunnel::Error> {
@@ -217,6 +285,11 @@ impl Node {
     }
 
     /// Opens a byte stream to a service of a node, which may be this one. Cost: one round trip.
+    ///
+    /// The stream works like a TCP connection, but runs over the cluster's encrypted port, so you
+    /// open no other. Use it, for example, to forward a player to the owner of a claim
+    /// (`Node::owner`). A node can have 16,384 streams open to each other node, and further ones
+    /// are refused.
     ///
     /// # Errors
     /// Returns [`Error::Refused`](tunnel::Error::Refused) if the service has no listener or the node runs release 0.2.0,

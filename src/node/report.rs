@@ -267,6 +267,9 @@ impl Node {
 
     /// Makes this node keep a copy of the state from now on, as with `copy=always`. A light node
     /// fetches it in the background. Returns `false` with `copy=never` or too little memory.
+    ///
+    /// A light node has the same API and guarantees as a replica, but each of its reads costs a
+    /// round trip. `quorate::node::config::Url` lists the features that need a copy.
     pub fn keep_copy(&self) -> bool {
         self.consensus().keep_copy()
     }

@@ -341,15 +341,27 @@ impl Node {
         &self.0.patterns
     }
 
-    /// Waits until all that this node has seen committed would survive the loss of its machine.
+    /// Waits until every write that this node has seen succeed would survive the loss of its
+    /// machine.
+    ///
+    /// A single container with a store loses its last writes in a crash, because the store gets
+    /// them in the background. Call this after a write that must not be lost. `Claim::save_durable`
+    /// saves a claim's state and waits in one call.
     ///
     /// It returns at once without a store, or if no machine has a majority of the votes. Otherwise
-    /// it waits for an upload, which starts at once and is shared by concurrent callers. It does not
-    /// report writes that a recovery has lost before the call.
+    /// it waits for an upload, which starts at once and is shared by concurrent callers. The wait
+    /// ends within 12 s.
+    ///
+    /// Call it right after the write, because it does not report writes that a recovery has lost
+    /// before the call.
     ///
     /// # Errors
-    /// Fails if an upload takes 5 s, and from then on at once until the store has caught up. Also
-    /// fails after 12 s without a leader, or if other nodes take over meanwhile.
+    /// Returns `DurableError::NotStored` if an upload takes 5 s. Further calls then fail at once
+    /// until the store has caught up. The writes are in effect, so do not repeat them. Call this
+    /// method again after a pause, or accept the risk.
+    ///
+    /// Returns `DurableError::Unconfirmed` if the node has no leader, or other nodes have taken
+    /// over meanwhile. The writes may have been undone, so check them or write them again.
     ///
     /// # Cancel safety
     /// This method is cancel safe.

@@ -3,6 +3,9 @@
 //! The same seed produces the same datagrams at the same times, in any process. [`run`] executes
 //! one seed: [`setup`] derives its parameters, [`world`] steps the machines, [`nemesis`] picks
 //! faults, [`chaos`] applies them, and [`settle`] checks the recovery.
+//!
+//! The nodes run the real transport, and not a model of it. That takes a seventh of the simulator's
+//! time, and finds the faults that depend on single datagrams.
 
 #![expect(
     clippy::wildcard_enum_match_arm,

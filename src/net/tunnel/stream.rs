@@ -18,6 +18,10 @@ use super::link::{GiveUp, Link};
 /// Writes wait while 64 KiB are unread. Dropping the stream closes it after the buffered data is
 /// sent. The stream fails when the session of either node or the link between them ends, unless it
 /// is [resumable](ByteStream::set_resumable).
+///
+/// A stream whose reader is slow does not block other streams. It carries at most 64 KiB for each
+/// round trip between the nodes. On a busy connection, the cluster's elections, replication and
+/// writes have priority over it.
 #[derive(Debug)]
 pub struct ByteStream {
     link: Arc<Link>,

@@ -32,10 +32,75 @@ const QUOTED_LEN_MAX: usize = 40;
 /// quorate://SECRET[,SECRET]@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value[&option=value]...]
 /// ```
 ///
-/// A node presents the first secret and accepts both, so that a fleet can rotate its secret.
+/// `SECRET` admits a process to the cluster, with full access to all data. A second one is needed
+/// only while you change the secret: a node presents the first and accepts both.
 ///
-/// The hosts may be left out if there is a store, or on a hosting platform with a private network.
-/// The nodes then find each other there.
+/// Each `HOST` is a *seed*, an address at which a new node looks for the cluster. One running seed
+/// is enough to join, and a URL can list up to 256. The best choice is one DNS name that resolves
+/// to all machines, because the URL then stays the same when machines change. An IPv6 address needs
+/// brackets if a port follows it. The hosts may be left out if there is a store, or on a hosting
+/// platform with a private network, as in `quorate://SECRET@/my-game`. The nodes then find each
+/// other there.
+///
+/// `CLUSTER` is the cluster's name, and overrides the name in your code. Always include it, so that
+/// the command-line tools know it too. If you add it to the URL of a running fleet, use the name
+/// that the fleet already has.
+///
+/// `quorate keygen --url HOST` makes a URL. In a shell, quote one that has options.
+///
+/// # Options
+///
+/// Most fleets need no options. An unknown option is an error.
+///
+/// | option | default | meaning |
+/// |---|---|---|
+/// | `store` | none | A bucket or folder in which the state outlives every machine. Without this option, `QUORATE_STORE` applies. |
+/// | `store_loss` | `2s` | How much a crash of all machines may lose, from `2s` to `5s`. Uploads are that time less 0.6 s apart, so a store that takes longer than 0.6 s adds to the loss. The time between checks of the stored copy grows in proportion. |
+/// | `store_history` | `1d` | How far you can go back in time. `0s` keeps no history. A change applies to the states that are replaced from then on. |
+/// | `store_history_max` | `4GiB`, or no limit if `store_history` is set | The most space that this history takes. |
+/// | `keep_state` | `10m` | Without a store, how long the state is kept after the last process has ended, and how long a restart waits for a missing machine. `0s` turns both off. |
+/// | `lost_majority` | `wait` | Without a store, what the survivors do when most voters are gone: `wait` or `continue`. |
+/// | `lost_majority_after` | `10s` | With `continue`, how long they wait first. |
+/// | `trust_dns` | not set | Whether a silent node counts as ended once the URL's only DNS name no longer lists it. By default, that lets half of the voters continue, and fewer only in a deploy. `true` lets any minority continue. Set `false` if a network partition can change that name, as with Consul, or if you edit it by hand. |
+/// | `voters` | 3, or 5 while five machines of one region run a node | The number of voters: 1, 3 or 5. Two machines with a store get two or four instead of 3 or 5. |
+/// | `vote` | `true` | With `false`, this node never starts a new cluster and does not vote, except briefly when no other node has the newest state. |
+/// | `join_only` | `false` | With `true`, this node never starts a new cluster. |
+/// | `copy` | `auto` | Whether this node has a copy of the state; see below. Without this option, `QUORATE_COPY` applies. |
+/// | `zone` | none | This node's availability zone, unless its configuration names one. Voters are spread over zones. |
+/// | `advertise` | the node's own address | The IP address at which other nodes reach this one, for use behind NAT. |
+/// | `bootstrap_wait` | depends on the seeds | How long a node without any state waits for silent seeds before it starts a new cluster. Set it if your network drops ICMP, and the first machine must start alone. |
+///
+/// If nodes differ in `store_loss`, `store_history` or `store_history_max`, the leader's value
+/// applies.
+///
+/// # Which nodes have a copy
+///
+/// A node with a copy of the state is a *replica*. A *light node* has none, and sends its calls to
+/// a replica, its *gateway*. The option `copy` chooses between them:
+///
+/// | value | meaning |
+/// |---|---|
+/// | `auto` | The leader decides. In a fleet of up to eight nodes, all are replicas. In a larger one, only the voters, two spares and one node in each distant region are. A process with too little memory for the state stays light. |
+/// | a number from 3 to 100 | The leader decides, and keeps that many replicas in a fleet of any size. Every voter is a replica in any case, so there can be five on five machines, and four on two machines with a store. |
+/// | `always` | The node is always a replica. This is the default for a node that has seeds in its configuration instead of a URL. A node with a data folder always keeps its copy too. |
+/// | `never` | The node is always light. It fails to start if it has a data folder or a backup to restore, or if it has no cluster to join. |
+///
+/// `lost_majority=continue` turns `auto` and a number into `always`, because any node may be the
+/// last survivor.
+///
+/// Some features need a copy on the node that uses them:
+///
+/// | feature | on a light node | with `copy=never` |
+/// |---|---|---|
+/// | a bridge from Redis | It becomes a replica permanently. | The bridge fails to start. |
+/// | `Node::keep_copy` | It becomes a replica permanently. | The call returns `false`. |
+/// | `node.notify_keyspace_events` | It becomes a replica permanently. | The node logs a warning. Use `CONFIG SET notify-keyspace-events` instead. |
+/// | local reads (`Db::local`) | It becomes a replica permanently. | They use the gateway's copy. |
+/// | `CLIENT TRACKING`, and RDB files through the Redis port | It takes a copy for as long as it needs one. | The command fails. |
+/// | `Node::backup`, `Node::backup_for_redis` | It takes a copy for as long as it needs one. | They use the gateway's copy. |
+/// | `quorate backup`, `/backup` | It relays the backup from its gateway. | The same. |
+///
+/// # Example
 ///
 /// ```
 /// use quorate::node::config::Url;

@@ -1,5 +1,9 @@
 //! An index from a channel to the patterns that may match it, and their subscribers.
 //!
+//! Patterns are indexed by their beginning, their end or a short part in between, so that a publish
+//! need not try them all. The price is that a pattern of wildcards alone is tried for every
+//! message.
+//!
 //! Invariant: each pattern is in one group, and every channel that it matches leads to that group.
 
 use std::ops::Range;

@@ -31,6 +31,9 @@ impl Subscriber {
     /// node's earlier writes, so that a local read sees them. Order is preserved. After
     /// `causal_wait_max` the message is delivered anyway, with
     /// [`is_ahead`](crate::pubsub::Message::is_ahead) set.
+    ///
+    /// Without this, a message about a write can reach another node before the write does.
+    /// `pubsub.causal_wait_max` is 1 s by default.
     #[must_use = "it gives the subscriber back"]
     pub fn causal(self) -> Self {
         self.set_causal(true);
