@@ -27,7 +27,13 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The ports that an embedded node opens. By default there are none.
 ///
 /// All processes on a machine may use the same address. One process serves it, and another takes
-/// over within 200 ms of its exit. With port 0, each process gets its own port.
+/// over within 200 ms of its exit; a light node can take up to a second. Clients must then
+/// reconnect. A frozen process keeps the port. If an unrelated program holds it, the node logs a
+/// warning after 5 s.
+///
+/// On a shared port, `/readyz`, `/status` and `/metrics` describe only the process that currently
+/// serves it. To monitor every process, give each its own port. With port 0, each process gets a
+/// free one.
 ///
 /// ```
 /// use quorate::adapters::Ports;

@@ -3,6 +3,25 @@
 //! Their count is part of the state. The messages of the current entry are kept only until the node
 //! takes them. Invariant: a node that skips entries by a snapshot can tell whether it has missed
 //! messages.
+//!
+//! # What subscribers see
+//!
+//! A message that a script publishes is replicated together with the script's writes. The same
+//! applies to a transaction that writes or watches keys. Such messages arrive after their writes
+//! and in the same order, even if the node that received the command dies.
+//!
+//! - Later messages from the same client wait for the replicated one, for up to
+//!   `pubsub.causal_wait_max`.
+//! - In Rust, if an ordinary message must arrive before the replicated one, first await its count
+//!   of receivers. If the connection to a node breaks just then, the replicated message may still
+//!   reach that node first.
+//! - A node that lags behind can deliver the message to a client that subscribed just after it was
+//!   published.
+//! - The message is reported as lost, with the cause `link`, in three cases: a node catches up from
+//!   a snapshot and so skips it, a node has 64 MiB of such messages queued, or it exceeds the
+//!   node's `pubsub.message_max` or `pubsub.name_max`.
+//! - The order is not guaranteed for a transaction that also subscribes or unsubscribes, or that a
+//!   bridge sends to Redis. Such a transaction publishes ordinary messages after its writes.
 
 use serde::{Deserialize, Serialize};
 

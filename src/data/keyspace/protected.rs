@@ -6,6 +6,31 @@
 //! of the state, and logs the writes like those of a script, which every node replays without a
 //! limit. Invariant: applying an entry depends only on [`Keyspace::is_in_use_by_adapter`], so
 //! releases may differ in the other rules.
+//!
+//! # Reserved space
+//!
+//! A cache or a leak that fills the cluster should not stop matchmaking. So these records in
+//! database 0 can use reserved space even when the state is full:
+//!
+//! | Records | Reserved space | Safe from eviction |
+//! |---|---|---|
+//! | Colyseus' keys: `roomcaches`, `roomcount`, `colyseus:*` and `ch:*` | 1/8 of the limit, together | While they fit that space |
+//! | Claims with such names or with `room:*`, which hold saved rooms | Another 1/8 | Always |
+//! | Socket.IO's table of servers, and its log | 1/8 each | While a Socket.IO server runs |
+//! | Socket.IO's sessions and online sets | Up to 3/8 beyond the limit and the space for claims | While a Socket.IO server runs |
+//!
+//! Colyseus' keys are recognized by their names, so those of a presence with a key prefix have no
+//! reserved space. In another database they do have it, but a flush removes them.
+//!
+//! # Flushes
+//!
+//! `FLUSHDB`, `FLUSHALL` and `SWAPDB` keep these records as long as a Colyseus or Socket.IO process
+//! runs with an embedded node. A `ch:*` key is kept only if it is bound, because it may otherwise
+//! be the application's own. `DEL` deletes any of the keys.
+//!
+//! A flush keeps the keys by moving them to another database and back, so keyspace notifications
+//! show `move_from` and `move_to`. These moves must fit into half of a log entry. With more keys
+//! than that, some of Socket.IO's sessions are lost.
 
 use bytes::Bytes;
 use quorate_base::codec;

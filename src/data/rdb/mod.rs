@@ -11,6 +11,28 @@
 //! ```
 //!
 //! Source: Redis 7.2, `rdb.h`, and <https://rdb.fnordig.de/file_format.html>.
+//!
+//! # Reading a file
+//!
+//! Files of Redis 2.4 to 8.8 and of Valkey up to 9.1 are accepted, including their functions. A
+//! restore refuses a file that has:
+//!
+//! - a later RDB version;
+//! - an array of Redis 8.8, or a key that belongs to a module;
+//! - a slot that Valkey was importing;
+//! - a string larger than `cluster.value_max`;
+//! - a function library that does not load.
+//!
+//! Module data outside keys and the records of `XADD` with `IDMP` are skipped. Pending entries of
+//! streams keep their age, and those that `XNACK` has released can be claimed at once. If Colyseus'
+//! keys are in another database than 0 or under a prefix, a warning names the options that a
+//! presence needs to see them.
+//!
+//! # Writing a file
+//!
+//! A file that quorate writes has neither bound state nor users, and loads in Redis 5 and later. If
+//! it has streams or functions, it needs Redis 7. If it has hash fields that expire, it needs Redis
+//! 7.4, or `--format valkey` for Valkey 9.
 
 mod crc;
 mod cursor;

@@ -19,8 +19,8 @@ const BODY_MAX: usize = 64 * 1024 * 1024;
 
 /// Serves the status page, `/healthz`, `/readyz`, `/status` and `/metrics`. Cheap to clone.
 ///
-/// The handler does not authenticate, so mount it behind a login. The page uses relative URLs, so
-/// any path that ends with `/` works.
+/// The handler is read-only, but it does not authenticate, and it shows addresses, rooms and keys.
+/// So mount it behind a login. The page uses relative URLs, so any path that ends with `/` works.
 #[derive(Clone, Debug)]
 pub struct Handler(Router);
 

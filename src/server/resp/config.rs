@@ -19,7 +19,7 @@ pub struct Config {
     /// Whether the port is opened. Default true.
     pub enabled: bool,
     /// The TCP address. Default `127.0.0.1:6379`; port 0 picks a free port. An address reachable
-    /// from other machines requires a password.
+    /// from other machines requires a password or client certificates.
     pub listen: SocketAddr,
     /// The password of the `default` user. Default none: every client is logged in as that user.
     /// Prefer `password_file`.

@@ -3,6 +3,41 @@
 //! See `commands/tracking.rs` for the commands and `raft/session/tracking.rs` for the table.
 //! Invariant: a key is tracked before it is read, and no invalidation is written between then and
 //! the reply, so a stale value never follows its invalidation.
+//!
+//! # When a client is told
+//!
+//! A write on any node invalidates the caches of clients on all nodes. A key is invalidated as soon
+//! as the client's node has applied the change. A cached value is at most 2 s out of date, unless
+//! the node is frozen or the client cannot reach it. As with Redis, a client should send `PING` to
+//! detect that.
+//!
+//! The bound also holds when a node loses contact with the leader or falls behind, and so misses
+//! changes. It then invalidates its clients' whole caches every 1.5 s. If a connection is waiting
+//! for a reply at that moment, the node closes it after another 0.5 s.
+//!
+//! The whole cache is also invalidated after a flush or `SWAPDB`, and when the node loads a
+//! snapshot. An invalidation never arrives before the reply that it invalidates, except with
+//! `REDIRECT`.
+//!
+//! In `BCAST` mode, a client learns the names of changed keys even if its user may not read them.
+//! Deny `client|tracking` to users who must not see those names.
+//!
+//! # Differences from Redis
+//!
+//! - With `REDIRECT`, both connections must go to the same node.
+//! - A client can get a needless invalidation for a key that was written just before it read it.
+//! - A script makes its client track all keys in `KEYS`, whether or not it reads them.
+//! - The keys of `XREAD` with `BLOCK` are invalidated right after the reply.
+//! - During a migration, while Redis still takes the writes, the bridge invalidates a client's
+//!   whole cache after each reply.
+//!
+//! # Limits
+//!
+//! | What | Limit | Beyond it |
+//! |---|---|---|
+//! | A node's table of tracked keys. Each key takes 96 bytes plus its name, and 16 bytes for each client that has read it. | 32 MiB | Other keys are invalidated to make space. |
+//! | The invalidations that are queued for one connection | 1 MiB | The client's whole cache is invalidated. |
+//! | The prefixes of one connection | 256, of 1 KiB each | The command fails. |
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,6 +7,21 @@
 //! Both the size and the limit are part of the state, so all replicas refuse the same commands. A
 //! command is checked by its arguments, and again by its result if that can be larger. Only the
 //! leader checks a script, because the other replicas only repeat its writes.
+//!
+//! # At the limit
+//!
+//! Without an eviction policy, a command whose result does not fit fails with `OOM`. So does a new
+//! claim, or a save that makes one larger. Clients can still read, delete, pop, set expiry times,
+//! publish, and overwrite a value with one that is no larger. The records of Colyseus and Socket.IO
+//! have reserved space, which `src/data/keyspace/protected.rs` describes.
+//!
+//! | Special case | At the limit |
+//! |---|---|
+//! | A transaction | If its arguments do not fit, the whole transaction is refused. A command whose result can be larger than its arguments, such as `COPY` or `SETRANGE`, fails on its own. |
+//! | A script | After its first write, it may exceed the limit by 1/16. If it needs more, the whole script has no effect. |
+//! | `LMOVE`, `SMOVE`, `RENAME`, `XREADGROUP`, `XCLAIM` and similar commands | They may exceed the limit by 1/16, so that workers can empty their queues. |
+//! | A process that resumes after a stall | Its bound state is restored if it fits, and is otherwise reported as lost. |
+//! | A data folder or a backup that exceeds the limit | It still loads. |
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

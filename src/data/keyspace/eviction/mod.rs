@@ -6,6 +6,34 @@
 //!
 //! Invariants: no key with bound state is evicted; eviction happens between requests, never inside
 //! a transaction or script; access statistics never affect what an entry does.
+//!
+//! No claim is evicted either, and `src/data/keyspace/protected.rs` says when the records of
+//! Colyseus and Socket.IO are safe. A cluster that follows a Redis evicts nothing by itself.
+//!
+//! # Differences from Redis
+//!
+//! The leader evicts ahead of the writes. It keeps up to 1/64 of the limit free, but at most 128
+//! KiB. It samples ten keys for each eviction, and ignores `maxmemory-samples`. If a chosen key is
+//! written before its deletion takes effect, it stays.
+//!
+//! The leader cannot predict the size of what a script or a `STORE` command writes. If such a write
+//! exceeds the limit, keys are evicted without regard to reads: those that were written long ago,
+//! or with `volatile-ttl` those that expire first.
+//!
+//! Reads count after a delay. Under LRU and LFU, each replica reports the keys that it has read ten
+//! times a second, with up to 256 KiB of names each time. Reads beyond that count only on that
+//! replica.
+//!
+//! Access statistics are not in snapshots, and a key without a recorded access is evicted first.
+//! The statistics take about 30 bytes for each key, outside the limit.
+//!
+//! - `EXISTS` counts as an access. `CLIENT NO-TOUCH` has no effect, nor do the options `IDLETIME`
+//!   and `FREQ` of `RESTORE`. `lfu-log-factor` and `lfu-decay-time` are fixed at Redis' defaults.
+//! - `OBJECT IDLETIME` asks all replicas, waits up to 2 s for them, and fails in a script. Its
+//!   result is at most the uptime of the newest node. Without an LRU policy it is an estimate,
+//!   which may be too low once tens of thousands of other keys have been used.
+//! - `OBJECT FREQ` fails for a key without a recorded access. It also fails in a script, in a
+//!   transaction that writes, and between the writes of a pipeline.
 
 pub(super) mod access_stats;
 mod last_use;

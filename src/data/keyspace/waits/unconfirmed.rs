@@ -7,6 +7,19 @@
 //! The price of holding it is a confirmation for each pop, and sometimes a second delivery. A node
 //! sends the confirmation with its next pop, or 5 ms later (`src/raft/requests/submit.rs`).
 //! `src/server/resp/pop_delivery.rs` decides when a client of the Redis port has its element.
+//!
+//! # What workers see
+//!
+//! An element counts as delivered to a Redis client when the client sends its next command, or when
+//! its connection is still open 100 ms after the reply. If the node dies or becomes unreachable
+//! within that time, the element can be delivered twice. In Rust and Node.js, it counts as
+//! delivered when the call returns, and with Rust's `with_receipt()` only when the caller confirms
+//! it.
+//!
+//! An undelivered element is in no list until the cluster notices the death. It then goes to the
+//! next waiting client, or back to its place. Its key is created again if it was deleted. The
+//! element is lost if the key has expired, now has another type, or was flushed. If the same member
+//! was added to a sorted set again meanwhile, it keeps its new score.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

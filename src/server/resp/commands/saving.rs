@@ -2,6 +2,22 @@
 //!
 //! `node/dumps.rs` writes the file. Invariants: the file includes every write acknowledged before
 //! the command; only a few chunks are in memory at once; other clients never wait for it.
+//!
+//! # Differences from Redis
+//!
+//! `SAVE`, `BGSAVE`, `redis-cli --rdb` and `redis-cli --functions-rdb` produce an RDB file, and a
+//! node makes one at a time. It never saves or loads such a file by itself.
+//!
+//! `SAVE` and `BGSAVE` write `dump.rdb` into the data folder. Without one, they write
+//! `dump-NODE_ID.rdb` into `node.lock_dir`, which may not survive a reboot. `CONFIG GET dir`
+//! returns the folder, and clients cannot change it. A save fails if it would replace a file that
+//! quorate has not written, such as the `dump.rdb` of a Redis.
+//!
+//! `LASTSAVE` and `INFO persistence` describe the node that is asked, and count each logged
+//! operation as one change.
+//!
+//! A download must finish within `resp.timeout_write` plus 4 s for each MiB, because the node keeps
+//! overwritten values in memory until it ends.
 
 use std::path::Path;
 use std::time::Duration;
