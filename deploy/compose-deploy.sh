@@ -1,6 +1,13 @@
 #!/bin/sh
-# Deploys a new release of the game in compose.yaml: starts the new containers beside the old ones, and then stops the old ones.
-# A plain `up` stops each container before its replacement runs, so its rooms may find no process to move to.
+# Deploys a new release of the game in compose.yaml without ending its matches.
+#
+#   sh deploy/compose-deploy.sh
+#
+# The script builds the image, starts a new container beside each old one, and then stops the old ones one at a time. If
+# the new ones are not healthy within 90 s, it removes them and exits with code 1, and the old release keeps running. A
+# plain `up` would stop each container before its replacement runs, so its rooms might find no process to move to.
+#
+# Only an imitation of these steps has been tested, and not the script itself.
 set -eu
 compose() { docker compose -f "$(dirname "$0")/compose.yaml" "$@"; }
 # One at a time, so that the balancer always finds an open port within its retries.

@@ -1,8 +1,29 @@
-# A Colyseus game behind HAProxy on port 2567, and one node that adds the page and a Redis port.
-#   sh deploy/secrets.sh && docker compose -f deploy/compose.yaml up -d --wait --scale game=5
-#   docker compose -f deploy/compose.yaml exec game node play.mjs http://balancer:8080
-#   sh deploy/compose-deploy.sh      (a new release that ends no match)
-# The page: http://localhost:7380, any name, the password in deploy/secrets/page.
+# Runs three containers of a Colyseus game behind HAProxy, and a standalone node for the status page and a Redis port.
+#
+#   sh deploy/secrets.sh                                 # once: writes QUORATE_URL and passwords to deploy/secrets/
+#   docker compose -f deploy/compose.yaml up -d --wait   # players connect to port 2567; --scale game=5 starts more
+#   docker compose -f deploy/compose.yaml exec game node play.mjs http://balancer:8080   # tries the game
+#   sh deploy/compose-deploy.sh                          # for each later release
+#
+# The status page is at http://localhost:7380. Log in with any name and the password in deploy/secrets/page.
+#
+# To use this for your own game:
+#
+# 1. Copy compose.yaml, compose-deploy.sh, haproxy.cfg and secrets.sh into one folder. Keep secrets/ out of Git and out
+#    of your image.
+# 2. Point `build` of the service `game` at your Dockerfile; game/Containerfile is an example. The game must listen on
+#    port 2567, and have movable rooms.
+# 3. Delete the service `node` and the top-level `secrets`. The game does not need them.
+#
+# Keep the names `compose.yaml` and `game`, which the script uses. HAProxy listens on 8080 in its container, and finds
+# the game through the variable GAME_HOST. Keep `stop_grace_period` and QUORATE_GRACE_SECONDS equal. Compose's default
+# of 10 s is too short for a room that cannot move to close in order.
+#
+# Do not deploy with a plain `docker compose up`. It stops a container before its replacement runs, so its rooms may
+# have nowhere to go. `docker compose down` discards the state, unless you add a store (docs/fleet/persistence.md). If
+# the store is a volume, the game's user must own its folder, so create that in your image unless the user is root.
+#
+# These settings have been tested against an imitation of Compose, and not with a Docker engine.
 name: quorate
 
 x-member: &member

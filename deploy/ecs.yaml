@@ -1,8 +1,20 @@
-# A game whose processes are the cluster, on ECS with Fargate: a template for CloudFormation.
+# A CloudFormation template that runs a game on ECS with Fargate. The game's tasks are the cluster.
+#
 #   aws secretsmanager create-secret --name game-url --secret-string "$(quorate keygen --url fleet.game.internal)"
 #   aws cloudformation deploy --template-file deploy/ecs.yaml --stack-name game --capabilities CAPABILITY_IAM \
 #     --parameter-overrides Image=... UrlSecret=ARN Vpc=... Subnets=... PublicSubnets=... [Certificate=ARN]
-# Players use the output `Address`, or with a certificate a name of yours that points to it.
+#
+# Players use the output `Address`, or with a certificate a name of yours that points to it. To deploy a new release,
+# run the second command again with another image. Your own game must listen on port 2567.
+#
+# The tasks find each other through a name in Cloud Map. That returns at most eight addresses, which is enough for a
+# larger fleet too, because a node needs only one to join. The state lives in the running tasks, so run three or more.
+# If all of them are removed before new ones run, it is lost, unless you add a store (docs/fleet/persistence.md).
+#
+# In a deploy, the load balancer deregisters a task for 20 s, and closes its connections before the task gets SIGTERM.
+# Players keep their seats and reconnect, but a message in flight can be lost.
+#
+# This file has had only a syntax check, and has not run on ECS.
 AWSTemplateFormatVersion: "2010-09-09"
 Parameters:
   Image: { Type: String, Description: "Your game, or the image of deploy/game/Containerfile" }

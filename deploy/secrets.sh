@@ -1,5 +1,10 @@
 #!/bin/sh
-# Makes the secrets of compose.yaml and of the Kubernetes manifests, each once: deploy/secrets/{cluster,redis,page,compose.env}.
+# Creates the secrets of compose.yaml and of the Kubernetes manifests in deploy/secrets, and keeps those that exist.
+#
+#   sh deploy/secrets.sh
+#
+# `cluster` is the cluster's secret, and `compose.env` has a QUORATE_URL with it. `redis` and `page` are the passwords
+# of the Redis port and the status page. Keep the folder out of Git and out of your images.
 set -eu
 mkdir -p "$(dirname "$0")/secrets"
 cd "$(dirname "$0")/secrets"

@@ -1,6 +1,34 @@
-// The processes of one machine under PM2, all on port 2567. ../haproxy.cfg spreads players over the machines.
-//   QUORATE_URL=quorate://... pm2 start ecosystem.config.cjs      (on every machine, with the same URL)
-//   node pm2-deploy.mjs game                                      (a deploy, on one machine after the other)
+// Runs the game's processes of one machine under PM2, all on port 2567.
+//
+//   pm2 start ecosystem.config.cjs   # on several machines, set the same QUORATE_URL on each
+//   node pm2-deploy.mjs game         # for each later release, on one machine after the other
+//
+// Set `script` to your server's file. The server must call `process.send?.("ready")` once it listens. In cluster mode,
+// a player may reach a process that does not run the room, so the server needs quorate's `defineServer` or `attach`. It
+// must also turn HTTP keep-alive off, as game.mjs does. A game without `attach`, as on Colyseus 0.15 and 0.16, needs
+// fork mode, and for each process a `publicAddress` that players can reach. ../haproxy.cfg spreads players over
+// machines.
+//
+// To change a variable, export it and run this with the running release on disk:
+//
+//   pm2 reload game --update-env && pm2 save
+//
+// Without `pm2 save`, a reboot brings the old value back. It stores the variables, secret included, in ~/.pm2.
+//
+// To keep the state of a single machine through a reboot, use a local folder as a store. As the game's user:
+//
+//   sudo install -d -o "$USER" -m 700 /var/lib/my-game
+//   export QUORATE_SECRET=... QUORATE_STORE=file:///var/lib/my-game   # keep the secret, because it encrypts the folder
+//   pm2 start ecosystem.config.cjs && pm2 save
+//   pm2 startup   # prints the command that makes PM2 start at boot
+//
+// A cluster that has run without a secret or a URL does not take its state along when you add one. Run `npx quorate
+// backup --cluster NAME FILE`, stop all processes, set the variable, and run `npx quorate restore FILE`. Writes between
+// the backup and the stop are lost.
+//
+// For maintenance, or in the termination hook of a virtual machine, run `pm2 stop game` and wait until it returns.
+// Votes and movable rooms go to the other machines, and other rooms end. Rooms do not move back afterwards. To retire
+// the machine, also run `pm2 delete game && pm2 save --force`, so that a reboot does not start the game again.
 module.exports = {
   apps: [
     {
@@ -15,7 +43,8 @@ module.exports = {
       // So deploy with pm2-deploy.mjs, which stops at a release that does not start.
       wait_ready: true,
       listen_timeout: 30_000,
-      // Time to move the rooms and to leave the cluster.
+      // Time to move the rooms and to leave the cluster. A room that cannot move plays on for 22 s of it.
+      // PM2 sends SIGINT, which has the same effect as SIGTERM.
       kill_timeout: 30_000,
     },
   ],

@@ -1,11 +1,29 @@
 // Deploys the release that is on disk to one app of PM2, and stops at the first sign that it is broken.
-//   node pm2-deploy.mjs game      (on one machine after the other; go on only if it exits with 0)
-//   node pm2-deploy.mjs game --force      (also if that ends matches)
-// `pm2 reload` alone stops each old process whether or not its replacement starts, and exits with 0.
 //
-// First the release runs once beside PM2, on free ports and as a cluster of its own, so that it gets no player and no room.
-// Next, `quorate rehearse` checks that the running matches can move to it.
-// Then the processes are replaced one at a time. Each must call `process.send("ready")`, and then stay up.
+//   node pm2-deploy.mjs game           # the app's name in PM2
+//   node pm2-deploy.mjs game --force   # skips the rehearsal, and so may end matches
+//
+// With several machines, run it on one after the other, and go on only if it exits with 0. `pm2 reload` alone stops
+// each old process whether or not its replacement starts, and still exits with 0. This script takes three steps
+// instead:
+//
+// 1. It starts the release once outside PM2, as a trial. The trial has the app's environment, but uses free ports and
+//    forms a cluster of its own, so it gets no players and no rooms.
+// 2. For a Colyseus game, `quorate rehearse` checks that the running matches can move to the release.
+// 3. It replaces the processes one at a time. They keep the environment with which the app was started.
+//
+// The trial and each new process must call `process.send("ready")` within PM2's `listen_timeout`, and then stay up for
+// 5 s, or for WATCH_SECONDS. If one fails, the script exits with code 1. Then put the previous release back on disk,
+// and run the script again. Otherwise PM2 would load the broken release the next time that it restarts a process.
+//
+// The trial runs your startup code against your real database. In its empty cluster it also gets every claim, and
+// creates singleton rooms again, so a job that must run only once should check the variable QUORATE_TRIAL. With that
+// variable, the npm package ignores the URL, the store and the options of its node. A wrong option therefore shows only
+// when the first process is replaced.
+//
+// In cluster mode, PM2 keeps the game's port open meanwhile. The script also works in fork mode, where PM2 stops each
+// process before it starts the replacement. That process's port then closes meanwhile, and without `attach` its rooms
+// end.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, realpathSync, rmSync } from "node:fs";

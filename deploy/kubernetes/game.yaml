@@ -1,7 +1,33 @@
-# A game whose processes are the cluster, with an autoscaler. There is no other server.
-#   sh deploy/secrets.sh && kubectl create secret generic game --from-file=deploy/secrets && kubectl apply -f deploy/kubernetes/game.yaml
-# Set `image` to that of your game, or of deploy/game/Containerfile. Players use the address of `kubectl get service game`.
-# It needs Kubernetes 1.30. `cluster-tests/run compat deploy` runs these settings.
+# Runs a game whose pods are the cluster, with an autoscaler. There is no other server. It needs Kubernetes 1.30.
+#
+#   sh deploy/secrets.sh && kubectl create secret generic game --from-file=deploy/secrets
+#   kubectl apply -f deploy/kubernetes/game.yaml
+#
+# Set `image` to that of your game, or of deploy/game/Containerfile, and set a new one for each release. Players use the
+# address of `kubectl get service game`. docs/fleet/self-hosting.md says which settings to keep. A Service balances TCP
+# connections, so turn HTTP keep-alive off in the game, as deploy/game/game.mjs does.
+#
+# A Node.js game passes MACHINE as the option `host`, and a Rust game as `node.host` in its `Config`. A Rust game has no
+# /__healthcheck, so use `tcpSocket` for its startup and liveness probes.
+#
+# For Prometheus, set the option `http: "0.0.0.0:7380"`, scrape /metrics on that port of every pod, and load
+# deploy/alerts.yml. Metrics need no password, so keep that port out of the public Service.
+#
+# To add a store, add these to the container. On EKS, a service account's role can replace the keys. An image of your
+# own needs root certificates.
+#
+#   env:
+#     - { name: QUORATE_STORE, value: "s3://my-bucket/my-game" }
+#     - { name: AWS_REGION, value: eu-west-1 }
+#   envFrom:
+#     - secretRef: { name: game-store }   # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+#
+# The strategy `Recreate` stops all old pods before it starts new ones, and so loses the state without a store. Add the
+# store in a rolling update first, keep the headless Service, and change the strategy only when `quorate doctor` says
+# that the stored copy is complete. Players then wait for the new pods, and standard Colyseus clients give up after
+# about a minute. No old process is left to keep a room that does not fit the new code, so such a room ends.
+#
+# `cluster-tests/run compat deploy` runs these settings against an imitation. They have not run on a real cluster.
 apiVersion: v1
 kind: Service
 metadata:

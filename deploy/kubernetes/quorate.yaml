@@ -1,4 +1,4 @@
-# Three nodes that keep their data.
+# Runs three standalone nodes with data folders, for Redis clients. It has not run on a real Kubernetes cluster.
 #   sh deploy/secrets.sh && kubectl create secret generic quorate --from-file=deploy/secrets && kubectl apply -f deploy/kubernetes/quorate.yaml
 # Set `image` to the name under which you have pushed the image of deploy/Containerfile.
 # Redis clients use the service `quorate`, port 6379. The page: kubectl port-forward quorate-0 7380, then http://localhost:7380

@@ -38,8 +38,42 @@ pub(super) enum AnyCommand {
 pub struct Restore {
     /// A file of `quorate backup`, an RDB file, or a store (`s3://...` or `file:///...`)
     /// [default with --at: the fleet's own store]
+    ///
+    /// Stop all processes on all machines first; the command fails if it finds the cluster running.
+    /// Run it on one machine as the game's user, and name the cluster with `QUORATE_URL` or
+    /// `--cluster`. The cluster may have another secret, name and addresses than the one that the
+    /// backup comes from. That other cluster may keep running, provided that the two do not share a
+    /// store's prefix.
+    ///
+    /// Without a store, start a process on this machine first, within `keep_state` (10 minutes by
+    /// default). It need not wait for the other machines. Start those when it is ready. With a
+    /// store, the command replaces the stored copy, so you can start the machines at any time and
+    /// in any order.
+    ///
+    /// The backup replaces the state on all machines. A backup is restored only into an empty data
+    /// folder, so move all data folders aside. A node that still has one from before the restore
+    /// stops.
+    ///
+    /// Bound state, such as room listings, is not restored. Saved rooms and other claims are, but
+    /// by default they expire an hour after the backup was taken. The matches of a more recent
+    /// backup come back, and their `onLeave` and `onDispose` can run a second time.
+    ///
+    /// To start from another store's copy, give that store's address. Your URL must have that
+    /// fleet's secret, as its first or second one. `quorate serve --help` lists the limits of RDB
+    /// files, under `--restore`.
     #[arg(value_name = "FILE", required_unless_present = "at")]
     pub(super) file: Option<PathBuf>,
+    /// Use the state that the store had at this time: `2026-03-01T12:00:07Z`, the same with an
+    /// offset such as `+01:00`, a Unix time, or a time ago such as `10m`.
+    ///
+    /// The store keeps the states of the last day, or of the URL's `store_history`. The next start
+    /// has the writes up to this time, by the leader's clock. Check the time that the command
+    /// prints: it is earlier if the fleet was down then, or if the history lacks a part. Keys whose
+    /// TTL has run out since are gone. The replaced state stays in the history, so you can restore
+    /// again with another time.
+    ///
+    /// A state from before a change of secret needs the old secret as the second one in the URL.
+    /// The history does not replace backups, because it is in the same bucket as the current copy.
     #[arg(long, value_name = "TIME", value_parser = parse_time, help = TIME_HELP)]
     pub(super) at: Option<Timestamp>,
     /// The URL of a fleet. Other users can read a command line, so prefer the environment variable
@@ -49,7 +83,10 @@ pub struct Restore {
     /// The name of a cluster on this machine, or that of the fleet if its URL has none
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
-    /// The configuration file of the cluster's nodes, if they have one
+    /// The configuration file of the cluster's nodes, if they have one.
+    ///
+    /// For Node.js, write the text of the option `config` into a file. To restore into a data
+    /// folder, the file must set `node.data_dir`.
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
 }
@@ -59,16 +96,79 @@ pub struct Restore {
 pub enum Command {
     /// Print a new cluster secret, or a whole QUORATE_URL
     Keygen(Keygen),
-    /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions,
-    /// round trips
+    /// Check a `QUORATE_URL` from this machine: DNS, UDP both ways, packet size, secret, versions,
+    /// round trips.
+    ///
+    /// The command does not join the cluster. It uses the UDP port that the next process on this
+    /// machine would get, and so tests the same firewall rule. It exits with code 1 if a check
+    /// fails. A seed on which no node runs yet counts as a failure, and so do seeds that are in
+    /// different clusters.
+    ///
+    /// If the fleet has a store, the first line is about that. The command writes, reads, lists and
+    /// deletes a test object, and checks that conditional writes work. For a new store, the line
+    /// ends with "it has no state yet". Once the fleet uses the store, it names the owner, and ends
+    /// with "its copy is complete up to TIME, and its lease is held". A warning follows if a node
+    /// that started here could not use the store.
+    ///
+    /// Run it before you roll out a new store. A process without credentials does not start. But
+    /// until the store is in use, one with wrong credentials joins and serves, and the fleet only
+    /// reports that the store "is not in use".
+    ///
+    /// `npx quorate doctor` and `npx quorate status` take missing variables from the file
+    /// `.env.NODE_ENV` or `.env` in the working directory, and say so. `NODE_ENV` defaults to
+    /// `development`. The other commands need the variables in the environment.
     Doctor(Doctor),
-    /// Show members, voters, leader, sessions and lag of a running cluster
+    /// Show members, voters, leader, sessions and lag of a running cluster.
+    ///
+    /// It also shows current problems, and the cluster's last decision on who votes. It needs
+    /// neither a leader nor an HTTP port. This is the view of one node; only the leader's says when
+    /// the feature level will rise, so ask that one with `--json --node ID`.
+    ///
+    /// `npx quorate status` takes missing variables from a `.env` file; see `doctor --help`.
     #[command(after_help = NODE_SELECTION_HELP)]
     Status(Status),
-    /// Continue the cluster from one node, when the majority of the voters is gone for good
+    /// Continue the cluster from one node, when the majority of the voters is gone for good.
+    ///
+    /// Make sure that the missing machines are really gone, because writes that only they had are
+    /// lost. Leave the surviving processes running. The cluster continues from the newest log or
+    /// journal that can be reached, and all reachable nodes follow. The report gives the number of
+    /// keys, the age of their last change, and what may be lost. If no copy is left, it says that
+    /// every key is lost, and an empty cluster begins.
+    ///
+    /// The command warns first if most voters are silent, since they may only be cut off. On a
+    /// terminal it then asks, unless you add `--yes`. In a script it goes on without asking. It is
+    /// refused if a leader still has a majority, or if a node is alive but cannot be asked. With a
+    /// store, it also considers the stored copy, and is refused until the lease has expired.
+    ///
+    /// To choose the node yourself, add `--node` or `--http`. Compare the nodes' status, and take
+    /// the highest `raft.last_log_term`; among equals, take the highest `raft.last_log`.
+    ///
+    /// The command waits for the result for up to 10 minutes, or 30 s if it asks an HTTP port. A
+    /// recovery that has begun goes on after that, so check `quorate status` before you try again.
+    ///
+    /// Afterwards, the movable rooms of the lost machines continue from the last saves that the
+    /// survivors have. Their other rooms and their bound state are gone. By default, the survivors
+    /// have disconnected the players of their own movable rooms too. Those return if their clients
+    /// are still trying, and must otherwise join anew.
+    ///
+    /// Start replacements with the same URL, and check that the voters are spread over them. Remove
+    /// the lost addresses from DNS or the URL even if you replace nothing, and keep the secret and
+    /// the name. If a lost machine returns, its nodes discard their state and join. A node with a
+    /// data folder stops with an error instead, unless the fleet has a store.
     #[command(after_help = NODE_SELECTION_HELP)]
     Recover(Recover),
-    /// Write the whole state to a file: that of the running cluster, or else that in its store
+    /// Write the whole state to a file: that of the running cluster, or else that in its store.
+    ///
+    /// The file has every write that was acknowledged before the backup began. The cluster must
+    /// have a leader, and keeps serving meanwhile. The file's folder must exist. The command writes
+    /// `FILE.quorate-part`, reads it back to verify it, and only then replaces an existing file.
+    /// The backup is not encrypted; on Linux and macOS, only its owner can read it.
+    ///
+    /// If no node answers, the command reads the fleet's store instead, says so, and still exits
+    /// with code 0. That backup has only what the store has, and after a crash a machine may have
+    /// later writes. It does not do this with `--http` or `--node`. With `--at`, it always reads
+    /// the store, while the fleet may keep running; `quorate restore --help` has the limits of
+    /// that.
     #[command(after_help = NODE_SELECTION_HELP)]
     Backup(Backup),
 }
@@ -77,14 +177,23 @@ pub enum Command {
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct NodeSelector {
     /// The HTTP port of a node, as IP:PORT or as a URL. It takes `recover` and `backup` from its
-    /// own machine only
+    /// own machine only.
+    ///
+    /// Use this if the nodes have certificates from PEM files in place of a secret.
     #[arg(long, value_name = "ADDRESS", value_parser = http_url, conflicts_with_all = ["url", "cluster", "node"])]
     pub(super) http: Option<String>,
     /// The URL of a fleet. Other users can read a command line, so prefer the environment variable
     /// [default: QUORATE_URL]
+    ///
+    /// `QUORATE_SECRET` also stands for a URL. If the cluster's name is only in your game's code,
+    /// and the game does not run on this machine, add `--cluster`. For nodes that are configured
+    /// with seeds or with their own `node.lock_dir`, use `quorate://SECRET@IP:PORT/CLUSTER`.
     #[arg(long, value_name = "URL")]
     pub(super) url: Option<String>,
-    /// The name of a cluster on this machine, or that of the fleet if its URL has none
+    /// The name of a cluster on this machine, or that of the fleet if its URL has none.
+    ///
+    /// To find a cluster on this machine, run the command as the game's user, with the same
+    /// `QUORATE_RENDEZVOUS` and `TMPDIR`.
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
     /// The name or id of the node to ask [default: a ready node, or else the one with the newest
@@ -166,7 +275,10 @@ pub struct Doctor {
     /// The name of a cluster on this machine, or that of the fleet if its URL has none
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
-    /// Read the whole copy in the fleet's store, however large it is
+    /// Read the whole copy in the fleet's store, however large it is.
+    ///
+    /// Without this flag, a copy of up to 4 MiB is loaded as a start would load it, and of a larger
+    /// one only the listing is checked. The history is not checked in either case.
     #[arg(long)]
     pub(super) verify: bool,
 }
@@ -176,7 +288,18 @@ pub struct Doctor {
 pub struct Status {
     #[command(flatten)]
     pub(super) choice: NodeSelector,
-    /// Print the status as JSON
+    /// Print the status as JSON.
+    ///
+    /// Use this in scripts: its keys are stable, while the wording of the text can change. It is
+    /// the JSON of `/status`. For a light node, whose role is `observer`, `node.copy` and
+    /// `members[].copy` are false, and `node.gateway` is the id of its gateway, which is null on
+    /// other nodes. `counts` has `members`, `alive`, `replicas`, `replicas_alive`, `light`, and
+    /// `served`, the number of light nodes whose gateway this node is. On a replica,
+    /// `store.copy_age_ms` is the age of the copy in the store.
+    ///
+    /// Unless the node is asked through its HTTP port, `set_aside` has the `id` and `reason` of up
+    /// to 25 rooms that are set aside because they have brought a process down, if there are any.
+    /// If they cannot be read within 500 ms, `set_aside_unknown` has the cause instead.
     #[arg(long)]
     pub(super) json: bool,
     /// List each light node, instead of one row for each host
@@ -208,7 +331,11 @@ pub struct Backup {
     pub(super) file: PathBuf,
     #[command(flatten)]
     pub(super) choice: NodeSelector,
-    /// The format of the file
+    /// The format of the file.
+    ///
+    /// An RDB file leaves out bound state, and loads in Redis 5 and later. If it has streams or
+    /// functions, it needs Redis 7. If it has hash fields that expire, it needs Redis 7.4, or the
+    /// format `valkey` for Valkey 9.
     #[arg(long, value_enum, default_value_t)]
     pub(super) format: Format,
     #[arg(long, value_name = "TIME", value_parser = parse_time, help = TIME_HELP, conflicts_with_all = ["http", "node"])]

@@ -36,7 +36,31 @@ pub(crate) struct Arguments {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run one node
+    /// Run one node.
+    ///
+    /// The node prints a line such as `ready node=0a4b53e8c1f20 cluster=127.0.0.1:7371
+    /// resp=127.0.0.1:6379 http=127.0.0.1:7380` when its ports are open. It may still be catching
+    /// up then; `/readyz` on the HTTP port returns 200 once it can serve. While its seeds refuse
+    /// it, it logs an error instead. `/healthz` returns 200 as long as the process runs, even while
+    /// it waits for DNS. Use `/healthz` for a liveness check, and `/readyz` only to route traffic.
+    ///
+    /// With `QUORATE_URL`, the node joins that fleet. If your game names its cluster, the URL must
+    /// have that name too, or the node assumes the name `quorate` and is refused. If the default
+    /// Redis and HTTP ports are in use, it takes the next free ones. A node with seeds or a secret
+    /// of its own ignores the variable, and logs a warning.
+    ///
+    /// SIGTERM or SIGINT stops the node. It hands its leadership and its vote over, and only then
+    /// closes its Redis port. A write that has begun still gets its reply, so a client that reads
+    /// its replies can safely send its unanswered writes to another node. If another node or the
+    /// store must first receive the state, the node waits without a timeout. A second signal ends
+    /// it at once, and the cluster may then lose its majority or its state.
+    ///
+    /// The exit code is 0 after a clean shutdown, and 2 for a wrong flag or setting, such as a port
+    /// that is in use. It is 1 in all other cases, which include a second signal, and a last
+    /// process that could not save the state.
+    ///
+    /// The program raises its limit of open files to fit `resp.clients_max`. If it cannot, it logs
+    /// a warning and admits fewer clients.
     Serve(Box<Serve>),
     /// Run a whole cluster in one process, to try quorate
     Dev(Dev),
@@ -46,7 +70,42 @@ pub(crate) enum Command {
     Admin(quorate::admin::Command),
     /// Replace the state of a stopped cluster with a backup
     Restore(quorate::admin::Restore),
-    /// Migrate from a running Redis to the cluster, or back, without downtime
+    /// Migrate from a running Redis to the cluster, or back, without downtime.
+    ///
+    /// With a Redis URL, this runs a node with a bridge, which copies keys and functions from Redis
+    /// as a replica would, and relays pub/sub messages both ways. It takes the flags and variables
+    /// of `serve`. Without a URL, the command shows or controls a running bridge through its HTTP
+    /// port. Run it on the bridge's machine, and add `--http` if that port is not the default one.
+    /// `docs/redis/migration.md` has the steps.
+    ///
+    /// The source must be a single master, up to Redis 8.8 or Valkey 9.1, that allows `PSYNC`. The
+    /// cluster must be empty, and can have only one bridge, whose node must be able to keep a copy
+    /// of the state. The bridge's Redis user needs access to all keys and channels, every command
+    /// that your programs use, the pub/sub commands, and `PSYNC`, `REPLCONF`, `INFO`, `CLIENT`,
+    /// `PING` and `SELECT`. For writing back, it also needs `RESTORE`, `UNLINK`, `SCAN`, `SCRIPT`
+    /// and `FUNCTION`.
+    ///
+    /// Until the promotion, the bridge forwards its clients' commands to Redis, and you can go back
+    /// by pointing them at Redis and stopping the node. The other nodes answer writes with
+    /// `READONLY`, and their reads lag behind Redis. While a snapshot loads, they can return a mix
+    /// of old and new keys.
+    ///
+    /// If the connection to Redis breaks, the bridge resumes where it stopped, or loads a new
+    /// snapshot over the existing keys. If both together would exceed the memory limit, it empties
+    /// the cluster first. If the bridge's node dies, its clients are disconnected; start a new
+    /// bridge, which resumes and applies nothing twice. If Redis dies before the promotion,
+    /// commands fail and messages are not relayed. If Redis restarts empty, the cluster is emptied
+    /// too.
+    ///
+    /// Keys that were written through Redis are not bound, so they stay when their writer dies. A
+    /// large stream loses those pending entries whose messages were already deleted from it. The
+    /// cluster knows only the scripts that have passed through the bridge, and answers `NOSCRIPT`
+    /// for others after the promotion.
+    ///
+    /// The reply of `PUBLISH` counts the subscribers on its own side, and the bridge as one. While
+    /// Redis answers `PUBSUB`, it sees up to 256 of the cluster's subscribers for each channel,
+    /// about 100 ms late. Sharded messages (`SPUBLISH`) are relayed only while the cluster follows
+    /// Redis.
     Follow(Box<Follow>),
     /// Check a configuration file and say what is wrong with it
     CheckConfig(CheckConfig),
@@ -84,11 +143,20 @@ pub(crate) struct Serve {
     /// The zone of the host; votes are spread over zones first
     #[arg(long, value_name = "NAME")]
     pub(crate) zone: Option<String>,
-    /// A node to join through; may be given several times
+    /// A node to join through; may be given several times.
+    ///
+    /// Seeds and `--secret-file` configure a cluster without a URL. Every node needs the same
+    /// secret file, and the address of at least one other node. Such nodes write no journals, so
+    /// without `--data-dir` the state ends with the last process.
     #[arg(long = "seed", value_name = "HOST:PORT")]
     pub(crate) seeds: Vec<String>,
     /// Form the cluster NAME with this user's other processes on this machine. They find each other
-    /// through a folder among the temporary files, or through the one that QUORATE_RENDEZVOUS names
+    /// through a folder among the temporary files, or through the one that `QUORATE_RENDEZVOUS`
+    /// names.
+    ///
+    /// The folder is `quorate-UID` by default. It holds the cluster's secret, the addresses of the
+    /// processes and their journals, for a state of up to 1 GiB. To run several nodes, add `--resp
+    /// 127.0.0.1:0 --http 127.0.0.1:0`, where port 0 means any free port.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["seeds", "bootstrap_expect", "data_dir", "restore"])]
     pub(crate) rendezvous: Option<String>,
     /// With --rendezvous: how long the state is kept after the last process has ended. A process
@@ -97,21 +165,56 @@ pub(crate) struct Serve {
     pub(crate) keep_state: Option<Duration>,
     /// How many nodes must meet before they bootstrap a new cluster; with `fleet`, a node
     /// bootstraps if none of its seeds is in a cluster
+    ///
+    /// This prevents separate clusters at the very first start. That matters most with data
+    /// folders, because two established clusters with data folders do not merge.
     #[arg(long, value_name = "N", value_parser = ClusterConfig::parse_bootstrap_expect)]
     pub(crate) bootstrap_expect: Option<u16>,
     /// The file with the cluster secret, as `quorate keygen` writes it
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
     /// Keep the log and the snapshots in this folder, so that the state survives a restart of all
-    /// nodes
+    /// nodes.
+    ///
+    /// Each process needs its own folder. It also holds the node's id, so the node keeps its
+    /// identity under a new address. Use a URL or seeds even on one machine, where the host can be
+    /// 127.0.0.1; otherwise each process is a cluster of its own. If the disk is full, fails or is
+    /// damaged, the node stops with an error that names the file and the cause.
+    ///
+    /// Set `vote=false` or `copy=never` in the URL of every node that has no data folder. Otherwise
+    /// such a node may vote, and the others report that an acknowledged write may not be on disk.
+    /// After a lost majority, that fleet may continue from a journal. The nodes with data folders
+    /// then rejoin it, and keep their old files as `yielded-...` until this happens again; you may
+    /// delete those. Below feature level 4, they stop instead.
+    ///
+    /// The folder may also hold your own files. If quorate needs a name that one of them has, it
+    /// fails with an error that names the file.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Start a new cluster from a backup or from a Redis RDB file; other nodes join it through
-    /// --seed
+    /// Start a new cluster from a backup or from a Redis RDB file; other nodes join it through the
+    /// URL or --seed.
+    ///
+    /// Use this for one start of one process, and never leave it in a service definition. A data
+    /// folder must be empty. To read a file in a separate node, unset `QUORATE_URL`,
+    /// `QUORATE_SECRET` and `QUORATE_STORE`. See `quorate restore --help` for what a backup brings
+    /// back.
+    ///
+    /// RDB files of Redis 2.4 to 8.8 and of Valkey up to 9.1 are accepted, including their
+    /// functions. A file is refused if it has a later RDB version, an array of Redis 8.8, a key
+    /// that belongs to a module, a slot that Valkey was importing, a string larger than
+    /// `cluster.value_max`, or a function library that does not load.
+    ///
+    /// Module data outside keys and the records of `XADD ... IDMP` are skipped. Pending entries of
+    /// streams keep their age, and those that `XNACK` has released can be claimed at once. If the
+    /// file has keys in another database than 0, or under a prefix, a warning names the options
+    /// that a presence needs to see them.
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
     /// How many threads serve clients and other nodes; one uses the least CPU, more handle more
     /// clients at once [default: 1]
+    ///
+    /// With more than one, commands that were sent on different connections can run in another
+    /// order than they were sent in. See `docs/redis/clients.md`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) threads: Option<u16>,
     /// The TCP address of the Redis port [default: 127.0.0.1:6379]
@@ -167,17 +270,48 @@ pub(crate) struct Follow {
     /// `rediss://` for TLS. Without a URL: show or control the bridge of the node at --http
     #[arg(value_name = "URL", conflicts_with_all = ["promote", "demote"])]
     pub(crate) url: Option<String>,
-    /// Let the cluster take the writes
+    /// Let the cluster take the writes.
+    ///
+    /// Commands pause until the cluster has caught up, and from then on the cluster answers them.
+    /// No client is disconnected, but the `EXEC` of a client with an open `WATCH` is aborted. A
+    /// blocked command starts again with its full timeout, so an `XREAD` from `$` may miss an
+    /// entry.
+    ///
+    /// The command warns if Redis still has clients, because their later writes are lost. It also
+    /// warns of keys in another database than 0, or under a prefix, which a presence sees only with
+    /// the same `db` and `keyPrefix`. Without `--write-back`, it ends the migration, and the bridge
+    /// becomes an ordinary node.
+    ///
+    /// The cluster remembers a promotion, so a restart does not undo it. Still remove the Redis URL
+    /// from the node's command and configuration afterwards, or a start with an empty state would
+    /// follow Redis again.
     #[arg(long)]
     pub(crate) promote: bool,
-    /// Promote even if Redis does not answer, or has keys or commands that the cluster has refused
+    /// Promote even if Redis does not answer, or has keys or commands that the cluster has refused.
+    ///
+    /// The bridge counts and logs each refusal. The cluster continues with what it has, even if
+    /// that is half a snapshot. Together with `--write-back`, Redis must still answer.
     #[arg(long, requires = "promote")]
     pub(crate) force: bool,
     /// Write the cluster's changes to the Redis. Without --promote the Redis must be empty, and
-    /// gets all keys first
+    /// gets all keys first.
+    ///
+    /// Redis lags behind by seconds, and gets each changed key whole, in the format of `DUMP`. If
+    /// the connection breaks, the bridge writes all keys again, and then deletes those that the
+    /// cluster does not have. It spares keys that the cluster refused before a forced promotion,
+    /// because Redis has their only copy. If the bridge's node dies, you must start writing back
+    /// again, to an empty Redis.
+    ///
+    /// If Redis refuses a key or a function library, the bridge names it and retries every 5 s.
+    /// `--demote` fails until Redis accepts it or you delete it. `--demote` also fails if Redis
+    /// evicts keys, or refuses more than 10,000. The bridge then writes all keys again, after a
+    /// minute or when you demote.
     #[arg(long)]
     pub(crate) write_back: bool,
-    /// After --write-back: let the Redis take the writes again
+    /// After --write-back: let the Redis take the writes again.
+    ///
+    /// Commands pause until Redis has caught up, and from then on Redis answers them. Open `WATCH`
+    /// transactions and blocked commands are affected as in a promotion.
     #[arg(long, conflicts_with_all = ["promote", "write_back"])]
     pub(crate) demote: bool,
     /// The flags of the node.

@@ -31,7 +31,7 @@ const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The arguments of `chaos`.
 #[derive(Clone, Debug, Args)]
 pub struct Chaos {
-    /// How many times to run the game, each as a machine of its own
+    /// How many times to run the game, each as a machine of its own (1 to 64)
     #[arg(long, value_name = "N", default_value_t = 3)]
     machines: usize,
     /// How many faults to apply, one after the other
@@ -50,16 +50,28 @@ pub struct Chaos {
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "5s")]
     hold: Duration,
     /// Repeat the faults of an earlier run [default: random]
+    ///
+    /// The same seed gives the same faults, but your game's timing and the choice of leader can
+    /// differ.
     #[arg(long, value_name = "N")]
     rng_seed: Option<u64>,
     /// A shell command that must succeed at the start and after each round. PORTS has the ports of
-    /// all machines. A node that it starts joins the test fleet
+    /// all machines, separated by spaces. A node that it starts joins the test fleet.
+    ///
+    /// The command can thus read and write the shared state, with up to 16 nodes at a time, which
+    /// are light nodes. `quorate status` in it shows the test fleet.
+    ///
+    /// Before a check, the run waits up to 10 s for the game to listen at its PORT, and then tries
+    /// the check anyway. If that fails, the run waits for the port up to `--timeout`, and repeats
+    /// the check. A game that has no port is waited for only before the first check.
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// Also wait until each process accepts connections at its PORT
+    /// Count the fleet as settled only when each process also accepts connections at its PORT
     #[arg(long)]
     wait_for_port: bool,
-    /// Options for the fleet's URL, such as lost_majority=continue
+    /// Options for the fleet's URL, such as `lost_majority=continue`.
+    ///
+    /// To test with a store, give it here, because the test ignores `QUORATE_STORE`.
     #[arg(long, value_name = "OPTIONS")]
     url_options: Option<String>,
     /// How long the fleet may take to settle, a process to stop, and a check to end
@@ -71,8 +83,27 @@ pub struct Chaos {
     /// The game runs no node, so do not wait for one
     #[arg(long, hide = true, requires = "control")]
     without_nodes: bool,
-    /// The game's command. It gets QUORATE_URL, a free TCP port in PORT, and its number in
-    /// QUORATE_MACHINE. {port} and {machine} in its arguments are replaced
+    /// The game's command. It gets `QUORATE_URL`, a free TCP port in PORT, and its number in
+    /// `QUORATE_MACHINE`. {port} and {machine} in its arguments are replaced.
+    ///
+    /// Each round injects one random fault, repairs it, and waits until the fleet has settled. The
+    /// timeline goes to standard output, and its first line has the ports. The game's output goes
+    /// to standard error. The exit code is 1 if a check fails, if a process exits unexpectedly, or
+    /// if the fleet does not settle.
+    ///
+    /// The command must start one node, so run it without PM2 or `node:cluster`. If the game names
+    /// a folder, such as `dataDir`, use a different one for each machine. Network faults affect
+    /// only the traffic between nodes, which passes through a local UDP relay. Players and your
+    /// database stay reachable.
+    ///
+    /// No node reaches your real fleet or store. The test also sets `QUORATE_TEST_FLEET`, which
+    /// overrides the URL, seeds, credentials and `isolateTests` in your code, and `QUORATE_URL`,
+    /// `QUORATE_STORE` and `QUORATE_RENDEZVOUS` in a `.env` file. Only a node that is `alone`, with
+    /// no seeds or credentials, stays outside the test fleet.
+    ///
+    /// Signals also reach child processes, so `npm start` works as the command. On Windows they do
+    /// not, and the fault `stop` kills the process. The processes end with this command, unless it
+    /// gets SIGKILL itself.
     #[arg(value_name = "COMMAND", last = true, required = true)]
     command: Vec<String>,
 }

@@ -52,12 +52,19 @@ impl fmt::Display for Step {
 /// A kind of fault, as `--faults` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Fault {
+    /// Partition the machines into two groups
     Cut,
+    /// Drop the packets from one group to the other, but not those that go back
     OneWay,
+    /// Delay the packets between two groups by 20 to 300 ms
     Delay,
+    /// Lose 5 to 40 % of the packets between two groups
     Loss,
+    /// Kill one process, and start it again later
     Kill,
+    /// Stop one process with SIGTERM, and start it again later
     Stop,
+    /// Freeze one process with SIGSTOP, and resume it later
     Stall,
 }
 

@@ -4,6 +4,9 @@
 //! The restarted cluster counts as the successor of the old one. So it replaces any state that the
 //! missing machines bring back, and that state is not merged. Only if no copy is left does it begin
 //! an unrelated, empty history (a new *lineage*), which gives way to the old one if that returns.
+//!
+//! The command waits for the report for up to 10 minutes, or 30 s over HTTP. A recovery runs in a
+//! task of its own, so it goes on if the command gives up.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -94,6 +94,16 @@
 //! "Kept" means that no acknowledged write is lost. While writes stop, linearizable reads stop too.
 //! With a store, its lease decides instead; see `src/cluster/store/mod.rs`.
 //!
+//! ## Rollouts and single failures
+//!
+//! | fault | set-up | acknowledged writes | writes stop |
+//! |---|---|---|---|
+//! | A process gets SIGTERM. | any | kept, and no write fails | for a moment, if it is the leader |
+//! | All replicas get SIGTERM while light nodes run. | any | kept, unless the replicas are killed before another node has the state | as in the previous row |
+//! | A minority of the voters dies, stalls or is unreachable. | any | kept | only if the leader is affected: for milliseconds if a process on its machine sees it die, and otherwise for about a second |
+//! | One of two voters on one machine dies or stalls. | no data folders | kept | for less than a second if it dies, and for `cluster.session_timeout` if it stalls |
+//! | One of two voters on two machines stalls or is unreachable. | any | kept | until it is back |
+//!
 //! ## Most voters fail
 //!
 //! | fault | set-up | acknowledged writes | writes stop |

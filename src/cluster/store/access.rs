@@ -11,6 +11,9 @@
 //! outage does. A newcomer whose key is refused is therefore admitted only if the leader's key is
 //! refused as well, and the URL names hosts or all nodes run on one machine.
 //!
+//! With the default `store_loss`, each other voter checks once a minute that it can read the store,
+//! and that it sees the same one as the leader. It repeats the test of writing once an hour.
+//!
 //! Invariant: a new node waits for its access only while the cluster is better off without it.
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -26,6 +26,9 @@
 //!    restart or a failed upload, the object is read, and must have the layout of a sealed object:
 //!    the format byte, and then a random salt. The seal itself cannot be verified, because the key
 //!    of an old chain is gone with its head.
+//!
+//! Each deleted object costs one DELETE request, and after a restart or a failed upload some
+//! also cost a GET.
 
 use quorate_base::time::{Timestamp, timeouts};
 use quorate_data::keyspace::{Keyspace, Limits};

@@ -12,6 +12,10 @@
 //! mark     if there is one, it follows those
 //! ```
 //!
+//! A change of the cluster's secret takes effect in the store with the next renewal of the lease,
+//! which makes the whole current copy readable with the new secret. So the old secret must not be
+//! dropped while the store is failing. States in the history from before the change still need it.
+//!
 //! Invariant: release 0.5.0 reads every head. It ignores what follows a chain's key, and drops that
 //! when it writes. What remains is the same chain without its inline entries. Release 0.6.0 does
 //! the same with what follows an `Extension`, and 0.7.0 with the mark.

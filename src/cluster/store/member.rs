@@ -19,6 +19,9 @@
 //! it first becomes the leader, for which it waits up to 5 s. If the whole cluster stops while a
 //! newly configured store is getting its first snapshot, the leader finishes that upload first.
 //!
+//! While the store fails, the last node retries until it is killed, because it may have the last
+//! copy. Only a node with a data folder gives up, after 10 s.
+//!
 //! If the leader is killed before the release, or has no majority for 2 s, the head stays held. The
 //! next start from it then reports that writes may be lost.
 

@@ -34,6 +34,14 @@
 //! process), its URL names no other machine, and it has neither a data folder nor a platform's
 //! private network. The price is that an expired key stops such a game.
 //!
+//! Such a holder stops taking writes and joins 2 s after the first refusal. Running matches go on,
+//! but are not saved, and the next deploy continues from the stored copy. `quorate recover` makes
+//! the holder serve without the store, but that deploy then loses all those writes.
+//!
+//! Every other cluster keeps serving, and a deploy with a valid key loses nothing if the new nodes
+//! can reach the old ones. Several processes on one machine must therefore be restarted on that
+//! machine. A new container that cannot reach them would serve beside them, without their writes.
+//!
 //! # The ticket list
 //!
 //! Only voters get tickets. The list in the replicated state must include every ticket on the

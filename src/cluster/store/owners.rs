@@ -32,6 +32,12 @@
 //! stands for the owner, and any other service is a guest, or a stranger if it is a preview. Only
 //! Heroku's `web` is an owner in any case. So if another service was the last to use the store with
 //! 0.6, the game must adopt the store.
+//!
+//! # Limits
+//!
+//! The check covers only the store. Beside nodes of release 0.7.0 or earlier on the same private
+//! network, a preview needs another secret as well as another prefix. Otherwise the two fleets can
+//! meet at an address that the platform has reused.
 
 use serde::{Deserialize, Serialize};
 

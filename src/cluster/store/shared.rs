@@ -1,5 +1,23 @@
 //! The state that this node's tasks for the object store share, such as the last read of the lease
 //! and recent failures. Also describes the store's problems for operators.
+//!
+//! # Problems of a running cluster
+//!
+//! The cluster keeps serving through all of these, unless `outage.rs` says that it must stop.
+//! `src/cluster/recovery/machine/decision/store.rs` has the reasons for which a node waits.
+//!
+//! | the problem says | meaning and remedy |
+//! |---|---|
+//! | `is behind` | Requests fail, or uploads are over 3 s late. The copy catches up by itself once access is restored. |
+//! | `is not in use` | Nothing is stored yet. The message names the cause. |
+//! | `cannot be restored until a new snapshot is stored`, and later `had lost data` | An object was missing or damaged, and the leader replaces the copy. The operator should find what has changed it, such as a lifecycle rule. |
+//! | `this node cannot use the store` | This machine's credentials, endpoint or mount are wrong. A new node is not ready, and a running one could not take over after a failure. |
+//! | `two sides have served` | Another container took the lease while this one reached neither it nor the store. This one's later writes are saved in a file, which ends with the container. |
+//! | `was written with another secret` | Another fleet uses this prefix, and this one stores nothing. If there is no other fleet, the operator deletes the object `head`. |
+//! | `it has the state of another cluster` | The operator must use another prefix, or empty this one, before the fleet stops. New nodes would otherwise continue from that other state. |
+//!
+//! After a start that may have lost writes, the node that continued logs the time up to which its
+//! copy was complete, and lists that as a problem for an hour.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

@@ -1,6 +1,17 @@
 //! Credentials for S3: static keys, a web identity, or a container's role, in that order.
 //!
 //! Only a source that the environment names is asked. EC2's metadata service is no fall-back.
+//!
+//! The first of these whose variables are set is used:
+//!
+//! 1. `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, with an optional `AWS_SESSION_TOKEN`.
+//! 2. `AWS_WEB_IDENTITY_TOKEN_FILE` and `AWS_ROLE_ARN`, which EKS sets for a service account's
+//!    role. `AWS_ROLE_SESSION_NAME` and `AWS_ENDPOINT_URL_STS` are optional.
+//! 3. `AWS_CONTAINER_CREDENTIALS_RELATIVE_URI` or `AWS_CONTAINER_CREDENTIALS_FULL_URI`, with
+//!    `AWS_CONTAINER_AUTHORIZATION_TOKEN` or `AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE`, which ECS
+//!    and EKS Pod Identity set.
+//!
+//! A role's credentials are refreshed halfway to their expiry. The files in `~/.aws` are not read.
 
 use std::io::Read;
 use std::sync::Arc;

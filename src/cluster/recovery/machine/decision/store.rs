@@ -68,6 +68,14 @@
 //! takes the head, but refuses to do so until the lease has expired. Otherwise it needs a copy on a
 //! machine. It then keeps the tenure, skips only ten epochs, empties the state's ticket list, and
 //! allows a round of outage promises.
+//!
+//! The settings `lost_majority` and `keep_state` never let a waiting node continue here, so their
+//! timeouts cannot split a fleet that has a store. The stored copy does not expire either, although
+//! keys with a TTL and saved rooms in it do.
+//!
+//! On two machines, the survivor can deploy and restart its processes while the other machine stays
+//! dead. If it also crashes and loses its temporary folder, it has no ticket, and waits for the
+//! dead machine's address as in the second row.
 
 use std::cmp::Reverse;
 use std::time::Duration;
