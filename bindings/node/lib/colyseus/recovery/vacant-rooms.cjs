@@ -13,6 +13,38 @@
 // - A room that has caused the crash is set aside instead of being restored (see `faults/verdict.cjs`).
 // - Inputs and messages that were under way are lost, unless `delivery/delivery.cjs` keeps them.
 //
+// # Special cases in a crash
+//
+// A room that cannot be restored is *given up*: its save is deleted, and a warning gives the reason.
+//
+// - The room could not be saved at the time of the crash. It continues from its last complete save if the problem began
+//   less than 10 s earlier, and neither its players nor module-level data have changed since. Otherwise it is given up.
+// - The save does not fit the release of the other processes. After five attempts the room is given up, with a warning
+//   that says what has changed.
+// - No process can read the save. A new room may take its id, and the old one is given up after 20 s. If no process
+//   defines its room type, the save expires after an hour.
+// - The game has called `process.exit` outside its movable rooms. The room continues from its last save. In a fleet
+//   with a URL or a secret, the node leaves first, so the others need not detect the death.
+// - The room was waiting, and so was not saved. Its clock and timers continue from where they were at most
+//   `saveEveryMs` before the crash. An interval of up to a second may fire early once. If the room has no timer, and
+//   its code never mentions `elapsedTime`, `performance`, `hrtime` or `uptime`, its clock can go back by 30 s.
+// - A restored room throws. The error goes where it would without a move: to `onUncaughtException`, or to the listeners
+//   of the process, error trackers included. If Node.js, Colyseus or a tracker that is the only listener (Sentry's or
+//   PM2's) would then end the process, only the room is closed, with the code 4002, and its lifecycle methods run. The
+//   game's own listener can still end the process with `process.exit`.
+// - The crashed process only forwarded a player. The player reconnects through another process. A room with `holdSeats`
+//   gets `onReconnect`. Before that it gets `onDrop`, if quorate calls `allowReconnection` for it and the client is not
+//   reliable.
+//
+// # A split cluster
+//
+// With the URL option `lost_majority=continue`, both sides of a long network partition keep serving, and each restores
+// the rooms of the other. A match then runs twice, and so can its `onLeave` and `onDispose`.
+//
+// When the partition ends, one side gives up its own cluster and joins the other. Its rooms end without `onLeave` or
+// `onDispose`. Their saves are claims, and are merged like other claims. A player can return only to a version of the
+// room that knows that player's seat and reconnection token.
+//
 // Invariants: a room is restored completely, or it is set aside or given up with a warning. A process far back in the
 // line does not query the room before its turn.
 "use strict";

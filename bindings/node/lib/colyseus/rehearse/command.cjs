@@ -23,7 +23,31 @@ Options:
       --seconds <SECONDS>  How long the rooms play, from 0 to 5 [default: 2]; with --room, up to 600 [default: 10]
   -h, --help               Print help
 
-The exit code is 0 if every room would move, 1 if one would not, and 2 if the rehearsal itself has failed.`;
+The exit code is 0 if every room would move, 1 if one would not, and 2 if the rehearsal itself has failed. A room
+that throws or gets a NaN counts as one that would not move, and a fleet without rooms gives 0.
+
+Run it on a machine of the fleet, as the game's user and with its QUORATE_URL or QUORATE_SECRET. It joins the fleet
+for a moment, which it finds by the options of the game's node, except 'config', and takes a fresh save of every
+movable room without pausing it. A second process, which is in no cluster, loads the new release, restores the rooms
+and lets them play. The report names each refusal, exception and new NaN, and outlines the 'migrate' that the
+release needs.
+
+A backup has each room's last save. It must be less than an hour old, because saved rooms expire. For TypeScript
+sources, run: node --import tsx node_modules/quorate/bin/quorate.cjs rehearse src/index.ts
+
+Side effects: The new release starts as usual. It runs onCreate, migrate, onRestoreRoom, and the first part of a
+hook that awaits a reconnection, which all reach your real database. Before the rooms play, the process stops
+sending on its TCP connections. No seat expires, and onLeave and onDispose do not run. That does not stop native
+drivers such as Prisma's or SQLite's, HTTP/2 connections that are already open, files or child processes. If a timer
+pays through one of those, check process.env.QUORATE_TRIAL first, or use --seconds 0.
+
+Limits: No player returns or sends a message, so onReconnect and the handlers do not run. The presence has no keys,
+so an onCreate that needs some fails although the room would move. A rehearsal sees only the movable rooms and the
+phases of play that exist at that moment, and cannot see that a value has changed its meaning.
+
+With --room, it prints the recorded cause and what happens now. A call that takes 5 s counts as a hang. If a message
+handler hung, exited or filled the heap, the replay repeats that message, up to about 48 KiB. It has no other inputs
+from after the save, and lacks the message if the fault was a native crash, process.abort, or came after an await.`;
 const SECONDS = { usual: "2", max: 5 };
 const REPLAY_SECONDS = { usual: "10", max: 600 };
 /** How many rooms one second process takes. */

@@ -1,6 +1,9 @@
 // Keeps the results of the analysis for the next start: in a file, and in the fleet's store, because a new container has
 // no files. `graph/reflect/memo.cjs` decides which results are valid.
 //
+// The files are in the folder `quorate-analysis-UID` of the temporary directory, which keeps those of 16 games. The
+// store keeps one copy. Both are safe to delete. A later release analyzes only the functions that have changed.
+//
 // Invariant: a failure here costs only time. The results quote the game's source, so only its own user can read them.
 "use strict";
 

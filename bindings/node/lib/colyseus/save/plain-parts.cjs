@@ -6,6 +6,10 @@
 // data are put first in the save, the innermost first, and V8 later only refers to them (see
 // `graph/serialize/cloned-data.cjs`).
 //
+// So fields, messages, `auth`, `userData` and metadata can have any depth. In a room with hooks, two limits remain. A
+// cycle through more than about 1,800 objects is refused. And a prototype that a player has set, as through
+// `scores[name] = …` with the name `__proto__`, is saved only if it is plain data.
+//
 // Invariant: V8 can read every save that `prepare` returns.
 "use strict";
 

@@ -3,6 +3,11 @@
 // Measuring stops at a limit, so an attempt with a lower limit is cheaper. A room that was too large is tried with several
 // limits, each as often as its cost allows. So the more the room shrinks, the sooner it is saved again.
 //
+// A string or a buffer takes no time to measure, but hundreds of thousands of objects or keys can block the event loop
+// for a second or more. Such a measurement is repeated only after 200 times its duration, or 4 times during a deploy.
+// The cheaper attempts in between usually notice within a second that a room has become small. `save(room)` always
+// measures at once.
+//
 // Invariant: only an attempt with the cluster's whole limit declares a room too large.
 "use strict";
 

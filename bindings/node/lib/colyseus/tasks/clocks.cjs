@@ -5,6 +5,24 @@
 // The clocks are shifted because the stored readings cannot be found among a room's other numbers, and so cannot be
 // adjusted. The price is one stack frame that is captured for each reading in a paused or restored room.
 //
+// A game should know these limits:
+//
+// - Only the room's own code, and libraries whose objects it holds, get the shifted clocks. A reading is that of the
+//   process if a module-level interval passes it in, if a method of a module-level object takes it, or if it comes
+//   through a function that was stored at startup. It then differs after a move or a pause. A plain function that
+//   several rooms call gets the clock of each. Use `Date.now()` in all these places.
+// - After a move or a pause, other code misreads the room's `performance.now()`. An OpenTelemetry span or a
+//   `performance.measure` that starts at it gets a wrong duration. Let the library take its own readings, or give it
+//   `Date.now()`.
+// - For a hook that runs during a pause, the clocks advance by up to 20 ms with each reading, so that a loop with a
+//   time limit ends.
+// - With `defineInput` of Colyseus 0.18, `clock.elapsedTime` counts the pause too, so that it stays in step with
+//   `serverNow()` in the clients. Timers and time steps still stand still.
+// - `Date.now()` is not shifted. A deadline that was computed from it passes during a pause, while a timer for it does
+//   not, so a countdown from that deadline is wrong until its next start. Do not change a loop from `Date.now()` to
+//   `performance.now()` while matches are running, because their saved readings are of the old clock. Limit its time
+//   step with `Math.min` instead.
+//
 // Invariant: only a room's own code gets shifted readings. Node.js, Colyseus, and the libraries and objects that belong
 // to the process compare readings between rooms.
 "use strict";

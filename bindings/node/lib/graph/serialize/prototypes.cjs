@@ -2,6 +2,9 @@
 // `__proto__`, `scores[name] = score` sets the prototype of `scores`, and `scores[name]` reads it back.
 //
 // They are kinds of their own, so that a release without them refuses the save instead of dropping the prototype.
+//
+// A name such as `toString` makes `scores[name]` return a built-in function. If the room keeps that, it is saved by
+// name.
 "use strict";
 
 const { types } = require("node:util");
