@@ -1,5 +1,4 @@
-// The types of the package `quorate`.
-// Owns: what a program may rely on. Does not own: the driver's types (`lib/driver.d.ts`).
+// The types and the API reference of the package `quorate`. Those of the driver are in `lib/driver.d.ts`.
 
 /// <reference types="node" />
 
@@ -13,68 +12,228 @@ export type { PortOption, Ports, RequestHandler } from "./lib/client/ports";
 export * from "./lib/client/status";
 export type { WarningCode } from "./lib/warnings";
 
-/** How a node finds its cluster and what it is called. Without any option it joins the fleet of `QUORATE_URL` or `QUORATE_SECRET`, or else meets the other processes of this user on this machine. */
+/**
+ * The options of a node. `Node`, `ClusterPresence` and the Socket.IO adapter take them, and `defineServer` takes them
+ * under the key `quorate`.
+ *
+ * Without any option, a node joins the fleet of `QUORATE_URL` or `QUORATE_SECRET` if one of them is set. Otherwise it
+ * joins the other processes of this user on this machine. An unknown or invalid option is refused with the code
+ * `CONFIG`.
+ *
+ * ## Environment variables
+ *
+ * quorate reads all its variables from `process.env`, also on Bun and in a worker thread. A worker also sees those
+ * variables of its process that it lacks. To hide one from a worker, set it to an empty string there.
+ *
+ * A node starts at the end of the tick that creates it, so `dotenv.config()` works even if it runs just after the
+ * import that creates your presence. If `QUORATE_URL`, `QUORATE_SECRET` or `QUORATE_STORE` is set or changed later than
+ * that, the result depends on whether your code has used the node:
+ *
+ * - A node that has had no call yet is replaced by one with the new settings.
+ * - After a call, such as `Node.start`, Colyseus' startup or `io.adapter`, the process gets an uncaught exception that
+ *   names the variable. In a test, it gets a warning instead.
+ * - Nothing happens if the node ignores the variable, because of an option such as `url` or `alone`.
+ *
+ * So if you fetch the URL from a secret manager, await that before you create the node.
+ *
+ * ## The temporary folder
+ *
+ * A node needs one writable folder, for a lock file and a copy of the state. Without it, the start fails with an error
+ * that names the path. In a read-only container, mount a tmpfs at `/tmp`, as with `docker run --read-only --tmpfs /tmp`
+ * or an `emptyDir` in Kubernetes. You can also set both `QUORATE_RENDEZVOUS` and `TMPDIR` to another folder.
+ *
+ * ## Bundlers
+ *
+ * Bundlers cannot include the native addon, so keep `quorate` outside your bundle, and install it where the bundle
+ * runs. With a CommonJS bundle from esbuild, you can instead copy the file `quorate.PLATFORM.node` from
+ * `node_modules/quorate` next to the bundle.
+ */
 export interface NodeOptions {
-  /** The fleet, equal on every machine: `quorate://SECRET@HOST[:7370][,HOST]…[/CLUSTER][?option=value]`. Default `QUORATE_URL`. */
+  /**
+   * The fleet's secret, addresses, name and options, such as a store. Defaults to `QUORATE_URL`.
+   *
+   * The format is `quorate://SECRET@HOST[:7370][,HOST]…[/CLUSTER][?option=value]`, and `docs/reference/settings.md`
+   * lists the options.
+   */
   url?: string;
-  /** Never found a cluster; wait for one to join. */
+  /**
+   * With `true`, the node waits for an existing cluster, and never starts a new one. This needs a URL or seeds.
+   * Defaults to `false`.
+   */
   joinOnly?: boolean;
-  /** With `false`, this node never takes a vote. */
+  /**
+   * Whether this node may become a voter. Defaults to `true`, and `false` needs a URL or seeds.
+   *
+   * With `false`, the node never starts a new cluster, and votes only briefly if no other node has the newest state.
+   * Use it for a background worker, so that the votes stay with the game's processes. The worker still needs a UDP port
+   * and the cluster's secret. One that should not have the secret can connect as a Redis client instead.
+   */
   vote?: boolean;
-  /** The name of the cluster: 1 to 63 of a-z, 0-9 and '-'. Default `quorate`. A name in the URL overrides it. Nodes of other names refuse each other. */
+  /**
+   * The cluster's name: 1 to 63 characters from a-z, 0-9 and `-`. Defaults to `quorate`, and a name in the URL
+   * overrides it.
+   *
+   * Nodes with different names refuse each other, so give each game its own.
+   */
   cluster?: string;
-  /** Marks programs in different folders of one machine as one project, so that they do not warn of each other. Default the folder. */
+  /**
+   * Identifies the project that this process belongs to. Defaults to the project's folder.
+   *
+   * Processes on one machine print a warning if they share a cluster but belong to different projects. If you intend
+   * that, give them the same value.
+   */
   project?: string;
-  /** The name of this node in status and logs, in the same form. Default its id. */
+  /** The node's name in the status and in logs, in the same format as `cluster`. Defaults to the node's id. */
   name?: string;
-  /** The UDP address on which other nodes reach this one, as `ip:port`. Default `127.0.0.1:0`: this machine, any free port. */
+  /**
+   * The UDP address at which the node listens for other nodes, as `ip:port`. Defaults to `127.0.0.1:0`, which is any
+   * free port on this machine. With a URL, the node chooses its address and port itself.
+   */
   listen?: string;
-  /** The address told to other nodes, where it is not the one listened on. */
+  /** The address at which other nodes reach this one, if it differs from `listen`. */
   advertise?: string;
-  /** Nodes to join through, as `host:port`; needs `secret` or `secretFile`. */
+  /** The nodes through which to join a cluster without a URL, as `host:port`. This needs `secret` or `secretFile`. */
   seeds?: string | string[];
-  /** What proves that a node belongs to the cluster: at least 32 bytes in hexadecimal digits, as `quorate keygen` writes them. */
+  /** The cluster's secret: at least 32 bytes in hexadecimal digits, as `quorate keygen` prints them. */
   secret?: string;
-  /** The file that holds it. */
+  /** The path of a file that contains the secret. */
   secretFile?: string;
-  /** The folder for log and snapshots. Default none: the state is in memory, with journals in the temporary folder. */
+  /**
+   * A data folder, in which the node keeps its log and snapshots on disk. By default there is none: the state is in
+   * memory, with journals in the temporary folder.
+   */
   dataDir?: string;
-  /** The machine and the zone that the node stands in, so that votes are spread over them. Default the machine's name; none. */
+  /**
+   * The machine on which the node runs. Voters are spread over machines. Defaults to the host name, except that
+   * containers which share a kernel count as one machine.
+   */
   host?: string;
+  /** The node's availability zone. Voters are spread over zones. By default there is none. */
   zone?: string;
-  /** How many nodes the very first formation waits for. Default 1. With "fleet", a node bootstraps if no seed is in a cluster. */
+  /**
+   * How many nodes must be present to start a new cluster. Defaults to 1. With `"fleet"`, a node starts a cluster if
+   * none of its seeds is in one.
+   */
   bootstrapExpect?: number | "fleet";
   /**
-   * For how long the state outlives the last process, where they find each other by themselves: that one saves it when it leaves, and
-   * the next one takes it over. Default ten minutes; 0: never.
+   * How long the state is kept after the last process has ended. That process saves the state when it leaves, and the
+   * next one loads it. Defaults to ten minutes, and with 0 the state is not kept.
+   *
+   * The copy in a store does not expire. A cluster that is configured with `seeds`, `secret` or `dataDir` instead of a
+   * URL refuses this option.
    */
   keepStateMs?: number;
   /**
-   * How long the event loop may be blocked before this process loses its rooms, claims and bound state. Default 45,000; a shorter
-   * time than `cluster.session_timeout` counts as that.
+   * How long this process may be blocked or stopped before the others take over its work. Defaults to 45,000.
+   *
+   * ## A blocked event loop
+   *
+   * The node has its own thread, so it keeps voting while the event loop is blocked. After `cluster.session_timeout`
+   * (2 s), it reports the time as `stalled_ms` in its status. The process keeps its rooms, claims and bound state, and
+   * its players wait, as they would with Redis.
+   *
+   * After `hangTimeoutMs`, but no sooner than `cluster.session_timeout`, the process counts as hung. If it hangs in the
+   * code of a movable room, it sets that room aside and exits. Otherwise it loses its claims, so its movable rooms go
+   * to other processes and continue from their last save. Its other rooms and its bound state are hidden until it runs
+   * again. A movable room that no other process has taken by then continues from memory.
+   *
+   * The process loses nothing in these cases:
+   *
+   * - It is the only process in its cluster, and hangs outside movable rooms.
+   * - It was started with `--inspect` or from an editor's debugger. It can then stay at a breakpoint for any length of
+   *   time, and remains a working member of the cluster. If you open the inspector after startup, or set
+   *   `NODE_ENV=production`, a pause counts as a hang. Debug with one process if you can, because Colyseus itself gives
+   *   up on a room in another process after 2 s.
+   * - It is only waiting for a CPU on a busy machine, for up to 15 times the timeout.
+   *
+   * `ClusterDriver` describes what happens to joins in the meantime.
+   *
+   * ## A stopped process
+   *
+   * A process can also stop as a whole, as with SIGSTOP, `docker pause` or heavy swapping. Its node is then silent too,
+   * so its session ends after `cluster.session_timeout`. It loses its claims, and its bound state and room listings are
+   * removed until it runs again.
+   *
+   * With `defineServer`, `attach` or the Socket.IO adapter, the other processes check whether it still exists. For
+   * this, each process opens a TCP port, chosen by the system, on its node's IP address. The kernel accepts connections
+   * to that port while the process is stopped, and refuses them once it has died. The port reads nothing, and sends
+   * only the node's id and a word such as `running`. With `hangTimeoutMs: 0`, it is not opened.
+   *
+   * If the process exists, the others wait for it for up to its `hangTimeoutMs`:
+   *
+   * - They do not restore its movable rooms, and joins into those rooms wait. Players whom it forwards keep their
+   *   seats.
+   * - Connections that are forwarded to it or through it pause, and lose no input. They end at once if it turns out to
+   *   be dead or cut off, or within 10 s if the process at the other end has just been stopped too.
+   * - For 4 s, a join by id or by `filterBy` values also waits for its other rooms. After that, or without
+   *   `defineServer` or `attach`, those rooms are not found.
+   * - Socket.IO's requests wait or time out, instead of leaving out its sockets.
+   *
+   * Presence messages to and from the process arrive late, and in order. It may still warn that messages are lost,
+   * because it cannot know whether another process has come and gone in the meantime.
+   *
+   * Some Socket.IO clients still reconnect, and lose the inputs that were in flight. That happens if their heartbeat
+   * times out, which takes 20 to 45 s by default, or if they use long polling and a request needs a new stream to the
+   * stopped process.
+   *
+   * If the port cannot be reached within 250 ms, the process counts as dead. That is the case if the whole machine is
+   * paused or cut off, if a firewall blocks TCP between the machines, or if the node is behind a NAT.
    */
   hangTimeoutMs?: number;
   /**
-   * Under a test runner, use a cluster that only this test process and its children share, even if a URL is set. Default true if
-   * nothing names a cluster, else false.
+   * Gives a test, and the processes that it starts, a cluster of their own. They then ignore `QUORATE_URL`,
+   * `QUORATE_SECRET` and `QUORATE_STORE`. Outside tests, the option has no effect, but it cannot be combined with
+   * `seeds`, `secret`, `dataDir` or `bootstrapExpect`.
+   *
+   * By default it is on if there is no cluster name or URL, and quorate's `defineServer` turns it on too. Even without
+   * it, a test ignores a URL, secret or store that comes from a `.env` file other than `.env.test`, and prints a
+   * warning. Pass `false` to use such a value.
+   *
+   * quorate detects `node:test`, Mocha, Jest, Vitest, and main scripts named `*.test.*` or `*.spec.*`. It does not go
+   * by `NODE_ENV`, because staging servers set that too. For another test runner, set `QUORATE_TEST_RUN` to a name for
+   * the run, of up to 30 characters from a-z, 0-9 and `-`.
+   *
+   * If a test only spawns servers and does not import quorate itself, all servers that one test worker spawns share a
+   * cluster.
    */
   isolateTests?: boolean;
-  /** A cluster of one that nobody joins, for tests. */
+  /** With `true`, the node runs a cluster of one, which no other node joins. This is meant for tests. */
   alone?: boolean;
-  /** Opens the page, health checks and metrics; `true` is `127.0.0.1:7380`. The processes of a machine may name the same port. */
+  /**
+   * Opens a port for the status page, the health checks and the metrics. `true` means `127.0.0.1:7380`. The port is
+   * closed by default. See `PortOption` for the other values, and for sharing a port between processes.
+   */
   http?: PortOption;
-  /** Opens the Redis port for other programs in the same way; `true` is `127.0.0.1:6379`. Clients in this process use `ports.ioredis()`. */
+  /**
+   * Opens a Redis port for other programs, in the same way as `http`. `true` means `127.0.0.1:6379`. Clients in this
+   * process do not need it, because they can use `ports.ioredis()`.
+   */
   redis?: PortOption;
-  /** The text of a configuration file (TOML); the options above go before it. */
+  /**
+   * The text of a configuration file in TOML, whose keys `config/node.toml` explains. The other options override it.
+   * Paths in it are relative to the working directory. The variable `QUORATE_CONFIG` is not read.
+   */
   config?: string;
 }
 
 /**
- * Why a call failed. `code` says what is known: `TRYAGAIN` and `CLUSTERDOWN` it had no effect, `UNKNOWN` it may have had its
- * effect, `STOPPED` this node has left, `CONFIG` an option is wrong, `START` the node could not start; for requests
- * `NORESPONDERS`, `GONE`, `DECLINED`, `TIMEOUT`, `BUSY`; for claims `LOST`; for byte streams `REFUSED`, `UNREACHABLE`,
- * `ECONNRESET`, `EPIPE`; `TOOLARGE` and `FULL` name their limits; anything else is the first word of
- * Redis' own error (`WRONGTYPE`, `ERR`, `OOM` when the state is full, …).
+ * The error with which a call fails. Its `code` tells you whether you can retry.
+ *
+ * | code | meaning |
+ * |---|---|
+ * | `TRYAGAIN`, `CLUSTERDOWN` | The call had no effect, so it is safe to retry. See `Node.bound` for one exception. |
+ * | `UNKNOWN` | The call may have taken effect. A retry could apply it twice. |
+ * | `STOPPED` | This node has left its cluster. A call that was still pending may have taken effect. |
+ * | `CONFIG` | An option is invalid. |
+ * | `START` | The node could not start. |
+ * | `TOOLARGE`, `FULL` | A limit was exceeded. The message names it. |
+ * | `NORESPONDERS`, `GONE`, `DECLINED`, `TIMEOUT`, `BUSY` | A request has failed. See `Node.request`. |
+ * | `LOST` | The claim no longer owns its name. |
+ * | `NOTSTORED` | The writes are in effect, but have not reached the store. See `Node.durable`. |
+ * | `REFUSED`, `UNREACHABLE`, `ECONNRESET`, `EPIPE` | A byte stream could not be opened, or has broken. |
+ *
+ * Any other code is the first word of the error that Redis would return, such as `WRONGTYPE`, `ERR`, or `OOM` when the
+ * state is full.
  */
 export declare class QuorateError extends Error {
   readonly code: string;
@@ -82,41 +241,113 @@ export declare class QuorateError extends Error {
 
 type Callback = (...args: any[]) => void;
 
-/** Members with scores; ranks count from 0 at the highest score. `T` is what a member becomes in a reply. */
+/**
+ * Commands on sorted sets, which both a `Node` and a `ClusterPresence` have. `T` is the type of a member in a reply.
+ *
+ * Ranks count from 0 at the highest score. The score is the last argument, unlike in Redis.
+ */
 export interface Leaderboard<T = string> {
-  /** Gives a member a score, whatever it had; gives whether the member is new. */
+  /** Sets a member's score. Returns `true` if the member is new. */
   zadd(key: string, member: Data, score: number): Promise<boolean>;
-  /** Adds to the score of a member, which counts as 0 when it is missing; gives the sum. */
+  /** Adds `by` (default 1) to a member's score, and returns the sum. A missing member counts as 0. */
   zincrby(key: string, member: Data, by?: number): Promise<number>;
+  /** Returns a member's score, or `null` if it is missing. */
   zscore(key: string, member: Data): Promise<number | null>;
+  /** Returns a member's rank, or `null` if it is missing. */
   zrevrank(key: string, member: Data): Promise<number | null>;
-  /** Gives the members from one rank to another, both included, the highest first: the best ten with 0 and 9. */
+  /**
+   * Returns the members from rank `start` to rank `stop`, inclusive, with the highest score first. For the top ten,
+   * pass 0 and 9. By default it returns all members.
+   */
   zrevrange(key: string, start?: number, stop?: number): Promise<Array<{ member: T; score: number }>>;
-  /** Gives a member with those around it, up to `reach` (5) on each side; none if it is not there. */
+  /** Returns a member and up to `reach` (default 5) neighbours on each side, or nothing if the member is missing. */
   zaround(key: string, member: Data, reach?: number): Promise<Array<{ rank: number; member: T; score: number }>>;
-  /** Gives how many were there. */
+  /** Removes members, and returns how many of them existed. */
   zrem(key: string, ...members: Data[]): Promise<number>;
+  /** Returns the number of members. */
   zcard(key: string): Promise<number>;
 }
 
-/** Where a presence or a driver keeps its keys, as with ioredis. Channels are shared by all databases and prefixes. */
+/**
+ * Where a presence or a driver keeps its keys. Both options mean what they do in ioredis. If you bring data from a
+ * Redis whose URL ends in a number, or whose clients have a `keyPrefix`, use the same values here. Otherwise the
+ * presence does not see those rooms and keys.
+ *
+ * Channels get no prefix, and all databases share them. So two games in one cluster hear each other's topics, and must
+ * not give two rooms the same id. It is better to give each game its own `cluster`.
+ *
+ * A `ClusterDriver` takes these options from its presence, and `presence.ports.ioredis()` includes them. A `Node` or a
+ * Socket.IO adapter that you create from the presence uses database 0 without the prefix.
+ *
+ * Movable rooms move only between processes with the same `db` and `keyPrefix`, and quorate's own records of them stay
+ * in database 0. The status page shows the rooms of all databases and prefixes together, and `quorate rehearse` tries
+ * them all.
+ *
+ * Using either option has these costs:
+ *
+ * - Each change of a room's number of clients is written at once, instead of being deferred (see `ClusterDriver`).
+ * - A flush removes the room listings, as in Redis. With a prefix, they also have no reserved space, so a full cluster
+ *   refuses new rooms.
+ * - A light node whose gateway runs quorate 0.7.0 or earlier fetches all listings for each search.
+ */
 export interface KeyOptions {
-  /** The database, from 0 to 15. Default 0. */
+  /** The database, from 0 to 15. Defaults to 0. */
   db?: number | string;
-  /** Text of up to 256 bytes that is put before each key, including Colyseus' own. Default none. */
+  /**
+   * Text of up to 256 bytes that is put before each key, including Colyseus' own, such as `roomcaches`. The key in a
+   * result of `brpop` has it too. By default there is none.
+   */
   keyPrefix?: string;
 }
 
 export interface ClusterPresence extends Leaderboard {}
-/** The presence of Colyseus 0.15 to 0.18 over the cluster: the calls of `RedisPresence`, with the same values. */
+/**
+ * A presence for Colyseus 0.15 to 0.18 that uses the cluster instead of a Redis. It has the methods of `RedisPresence`,
+ * with the same arguments and results. Other versions of Colyseus get a warning at startup. Use it together with a
+ * `ClusterDriver`.
+ *
+ * The presence starts a node, and `Node` describes how that starts and ends with the process. For `command`,
+ * `transaction`, bound state and claims, use `new Node(presence)`.
+ *
+ * ## Differences from `RedisPresence`
+ *
+ * `docs/embed/colyseus.md` lists what differs when a process fails, and in the results of single calls. These are the
+ * finer points:
+ *
+ * - **Callbacks** of `subscribe` run on a later tick, even for a message from the same process.
+ * - **Order.** A published message waits up to a second for your earlier writes, including those that you did not
+ *   await.
+ * - **Lost messages** cause a warning, except for those that a killed process may not have sent.
+ * - **Colyseus' own channels.** Most calls to rooms and processes go straight to their process, so a monitor that
+ *   subscribes to `$<roomId>`, `p:*` or `ipc:*` misses them. A Redis client that subscribes to `$lobby` gets the room's
+ *   listing after `<roomId>,0,`.
+ * - **Exit.** A subscription does not keep the process alive, as a connection to Redis does. A script that only
+ *   subscribes exits at once with code 0, unless it keeps a server or a timer running.
+ * - **`pub` and `sub`** do not exist. If a library needs an ioredis client, as the sessions of `@colyseus/auth` 0.16
+ *   do, create one with the options from `ports.ioredis()`.
+ *
+ * ## When the cluster is unavailable
+ *
+ * After 10 s without a leader, your calls fail with a `QuorateError`. If nothing catches that error, a Colyseus server
+ * logs a warning and goes on, whereas Node.js would normally end it with all its matches. The code after the failed
+ * call does not run, so catch the error where that matters.
+ *
+ * As in `RedisPresence`, the methods `set`, `setex`, `expire`, `del` and `sadd` never reject. They resolve with `null`
+ * on success, and with the error otherwise.
+ */
 export declare class ClusterPresence {
-  /** Returns at once; calls wait until the node is ready. All presences with the same `NodeOptions` share one node. */
+  /**
+   * Returns immediately. Calls wait up to 30 s for the node to become ready.
+   *
+   * Presences and Socket.IO adapters with the same `NodeOptions` share one node, even if they differ in `db` or
+   * `keyPrefix`. A presence without any `NodeOptions` uses the node that they already share, if there is one.
+   */
   constructor(options?: NodeOptions & KeyOptions);
-  /** The page for the game's own server, and options for Redis clients. */
+  /** A handler that serves the status page from your own server, and connection options for Redis clients. */
   readonly ports: Ports;
-  /** The callbacks of this process by topic. */
+  /** The callbacks of this presence, by topic. */
   subscriptions: EventEmitter;
-  /** What the driver shares with this presence; not for programs. */
+  /** Internal: the connection to the node, which the driver shares. Do not use it. */
   handle: any;
   subscribe(topic: string, callback: Callback | Function): Promise<this>;
   unsubscribe(topic: string, callback?: Callback | Function): Promise<this>;
@@ -125,6 +356,7 @@ export declare class ClusterPresence {
   exists(key: string): Promise<boolean>;
   set(key: string, value: string): Promise<any>;
   setex(key: string, value: string, seconds: number): Promise<any>;
+  /** Sets the time to live of a key. It is in seconds, whereas `Node.expire` takes milliseconds. */
   expire(key: string, seconds: number): Promise<any>;
   get(key: string): Promise<any>;
   del(key: string): Promise<any>;
@@ -137,7 +369,7 @@ export declare class ClusterPresence {
   hset(key: string, field: string, value: string): Promise<boolean>;
   hincrby(key: string, field: string, value: number): Promise<number>;
   hincrbyex(key: string, field: string, value: number, expireInSeconds: number): Promise<number>;
-  /** Gives a string or null. Colyseus 0.15 declares only the string, so the type is left open. */
+  /** Returns a string or `null`. Colyseus 0.15 declares only the string, so the type is left open. */
   hget(key: string, field: string): Promise<any>;
   hgetall(key: string): Promise<{ [key: string]: string }>;
   hdel(key: string, field: string): Promise<boolean>;
@@ -151,31 +383,51 @@ export declare class ClusterPresence {
   lpop(key: string): Promise<string | null>;
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null>;
   setMaxListeners(number: number): void;
-  /** Ends the subscriptions of this presence; the driver's `shutdown` leaves the cluster. */
+  /** Ends the subscriptions of this presence. It is the driver's `shutdown` that leaves the cluster. */
   shutdown(): void;
 }
 
 /** A string or bytes. */
 export type Data = string | Uint8Array;
 
-/** Commands of Redis; `T` is what a string reply becomes. */
+/**
+ * Commands on keys, named after those of Redis. `T` is the type of a string in a reply.
+ *
+ * Redis clients see the same keys, in database 0 and without a prefix. All times are in milliseconds, except in
+ * `command` and `transaction`, which take Redis' own arguments.
+ */
 export interface Commands<T = string> extends Leaderboard<T> {
-  /** Does any command of Redis on keys. Arrays among the words are spread. */
+  /**
+   * Runs any Redis command that works on keys. Arguments are strings, numbers or buffers, and arrays among them are
+   * spread.
+   *
+   * In the reply, integers and scores are numbers, a missing value is `null`, and pairs come as one flat array:
+   *
+   * ```js
+   * await node.command("ZREVRANGE", "today", 0, 9, "WITHSCORES"); // ["ada", 3]
+   * ```
+   */
   command(...words: Array<Data | number | Array<Data | number>>): Promise<any>;
-  /** Does several commands in one indivisible step; one that failed has `{ code, message }` in its place. */
+  /**
+   * Runs several commands atomically, and returns their replies. If a command fails while the transaction runs, its
+   * reply is `{ code, message }`, and the other commands still take effect.
+   */
   transaction(commands: Array<Array<Data | number>>): Promise<any[]>;
   get(key: Data): Promise<T | null>;
-  /** Gives whether it was set, which is always so without `if`. */
+  /**
+   * Sets a key, with an optional time to live and an optional condition on whether the key exists. Returns `false` if
+   * that condition has prevented the write.
+   */
   set(key: Data, value: Data | number, options?: { ttlMs?: number; if?: "absent" | "present" }): Promise<boolean>;
   del(...keys: Data[]): Promise<number>;
   exists(key: Data): Promise<boolean>;
-  /** Gives whether the key is there. */
+  /** Sets the time to live of a key, in milliseconds. Returns `true` if the key exists. */
   expire(key: Data, ttlMs: number): Promise<boolean>;
-  /** In milliseconds; -1 without a deadline, -2 when the key is not there. */
+  /** Returns the remaining time to live in milliseconds, -1 if the key does not expire, or -2 if it is missing. */
   ttl(key: Data): Promise<number>;
   incr(key: Data, by?: number): Promise<number>;
   decr(key: Data, by?: number): Promise<number>;
-  /** Gives how many fields are new. */
+  /** Sets one field, or all fields of an object. Returns how many of them are new. */
   hset(key: Data, field: Data, value: Data | number): Promise<number>;
   hset(key: Data, fields: Record<string, Data | number>): Promise<number>;
   hget(key: Data, field: Data): Promise<T | null>;
@@ -196,123 +448,439 @@ export interface Commands<T = string> extends Leaderboard<T> {
   lrange(key: Data, start?: number, stop?: number): Promise<T[]>;
 }
 
-/** What a node tells its program. */
+/** The events of a `Node`, with the argument that a listener gets. */
 export interface NodeEvents {
-  /** This process was silent or hung for too long: what it had bound is gone, for the moment. */
+  /**
+   * This process was silent or hung for too long, so its session has ended. Its claims are lost, and its bound state is
+   * removed until the session is renewed.
+   */
   sessionLost: { session: string };
-  /** What it had bound is back, but for `lost` pieces whose place others have taken. */
+  /**
+   * The node has a new session, and has restored its bound state. `restored` counts the values that are back, and
+   * `lost` those that were skipped because they have another value by now.
+   */
   sessionRenewed: { old: string; session: string; restored: number; lost: number };
+  /** The cluster has another leader. `leader` is its id, or `null` while there is none. */
   leaderChanged: { leader: string | null };
-  /** There is no majority: writes and reads wait, and fail in time; messages go on. */
+  /**
+   * The node cannot reach a majority of the voters. Reads and writes wait, and fail after 10 s. Messages keep flowing.
+   */
   halted: {};
+  /** The node serves again after `halted`. */
   resumed: {};
-  /** The session of another process has ended, and what it had bound went with it. */
+  /** The session of another process has ended, and `count` bound values were removed with it. */
   boundTaken: { session: string; node: string; count: number };
+  /** The node could not send some keyspace notifications. `count` is `null` if their number is unknown. */
   notificationsLost: { count: number | null };
-  /** So many events before this one were not taken in time. */
+  /** `count` events before this one were dropped, because the process did not take them in time. */
   missed: { count: number };
-  /** Messages to this node are missing; `count` is null when nobody can know how many. */
+  /**
+   * Messages to this node were lost. The event is emitted before the next message is delivered.
+   *
+   * The cause is `slow` if this process did not keep up, `link` if the messages were lost between two nodes, and
+   * `keyspace` for keyspace notifications. `count` is `null` if it cannot be known: a process has died with unsent
+   * messages, or this process was out of the cluster for `cluster.session_timeout`.
+   */
   lost: { cause: "slow" | "link" | "keyspace"; count: number | null };
-  /** A responder threw; who asked was told that it declined. */
+  /** A responder has thrown an error. The request has failed with `DECLINED`. */
   responderError: { channel: string; error: unknown };
-  /** The node cannot go on, or could not start. */
+  /** The node cannot continue, or could not start. */
   stopped: { reason: string; wasStarted: boolean };
 }
 
-/** The ownership of a name. Its calls take effect in their order, and reject with `LOST` once it has ended. */
+/**
+ * A cluster-wide lock on a name, which can also store data. `Node.claim` returns one, and `docs/embed/claims.md`
+ * explains how to use it safely.
+ *
+ * A process loses its claims when it dies, hangs, or is stopped or cut off, at the same moment as its bound state.
+ * Unlike bound state, a claim does not come back when the process recovers, so claim the name again.
+ *
+ * The calls of a claim take effect in the order in which you make them, and each costs one write. They reject with
+ * `LOST` once the claim has ended. After any other error you may still own the name, so keep the claim and try again.
+ *
+ * ## Limits
+ *
+ * - Claims are not keys. `FLUSHALL` does not delete them, and RDB files do not contain them.
+ * - Names and saved states have the same size limits as keys and values, and count towards the cluster's size limit.
+ * - Names that begin with `\0quorate:` are reserved.
+ */
 export interface Claim {
   readonly name: Data;
-  /** Above that of every earlier claim. */
+  /**
+   * A number that is higher than the epoch of every earlier claim, on any name. It is the cluster's time in
+   * microseconds, and fits exactly in a JavaScript number.
+   *
+   * Use it as a fencing token: send it with each write to another database, and have that database refuse an epoch
+   * below the highest that it has seen for the name.
+   *
+   * Two rare events weaken the order of epochs:
+   *
+   * - **A recovery from a lost majority** may lose the last saves. New epochs are still higher than those of all
+   *   surviving processes. They are also higher than those of the dead processes, unless one of the lost writes had
+   *   moved the cluster's Unix time forward.
+   * - **In a split**, a name can have an owner on each side, and only the machines' clocks order their epochs. Once the
+   *   sides have merged, new epochs are higher than those of both. A claim that survives the merge keeps its old epoch,
+   *   so your database may refuse it. In that case, release the name and claim it again.
+   */
   readonly epoch: number;
-  /** What was saved last before this claim began. */
+  /** The state that was saved last before this claim began, or `null` if there is none. */
   readonly saved: Buffer | null;
-  /** Whether a saved state was dropped, because five owners in a row ended soon after they got it. */
+  /**
+   * Whether the saved state was dropped because it seems to crash its owners.
+   *
+   * A bad state must not crash one process after another forever. So the cluster drops it if five owners in a row each
+   * crash within a minute and without saving. Leaving the cluster within a minute of an uncaught exception counts as a
+   * crash.
+   */
   readonly givenUp: boolean;
-  /** Aborts when this process learns that it has lost the name. */
+  /**
+   * Aborts when this process learns that it has lost the name. It does not abort after your own `release` or `finish`.
+   *
+   * A process that is cut off from the cluster loses the name before it can learn of that. The node's `halted` event is
+   * the earliest hint, and only a successful `save` proves that you still own the name.
+   */
   readonly lost: AbortSignal;
-  /** Replaces the saved state. A save that still waits for its turn gives way to a later one, and resolves with it. With `durable`, it also waits like `node.durable()`. */
+  /**
+   * Replaces the saved state. If a save is still queued when you make the next, only the later state is written, and
+   * both calls resolve together.
+   *
+   * With `durable`, the call also waits as `Node.durable` does, and can fail in the same ways. Later calls of the claim
+   * wait behind it.
+   *
+   * A save sends only its difference from the previous save, if that one succeeded and the difference is at most half
+   * the size. The owner keeps the previous save in memory for this. Inserted and moved bytes are recognized, but
+   * compressing or encrypting the state hides which parts are unchanged.
+   */
   save(state: Data, options?: { durable?: boolean }): Promise<void>;
-  /** Frees the name. With a state, it saves in the same step. */
+  /**
+   * Frees the name, and keeps the saved state for the next owner. If you pass a state, it is saved in the same step.
+   */
   release(state?: Data): Promise<void>;
-  /** Deletes the name and its state. */
+  /** Frees the name, and deletes its saved state. */
   finish(): Promise<void>;
 }
 
-/** Bytes to and from another node. As a socket does, it emits `error` when it breaks, and keeps the event loop alive while it is read. */
+/**
+ * A TCP-like connection between two nodes, from `Node.connect` or `Node.listen`. Use it, for example, to forward a
+ * player to the owner of a claim. It runs over the cluster's encrypted port, so you need not open another.
+ *
+ * Like a socket, it keeps the event loop alive while it is read, and needs a listener for `error`. It fails when the
+ * connection between the nodes breaks, or when the session of either node ends.
+ *
+ * A writer waits while 64 KiB of its stream are unread, which does not block other streams. On a busy connection, the
+ * cluster's elections, replication and writes have priority.
+ */
 export interface ByteStream extends Duplex {
   /** The id of the node at the other end. */
   readonly peer: string;
 }
 
-/** An item of `node.follow`. A snapshot replaces all that came before. The members of a set are fields with an empty value. */
+/**
+ * An item of `Node.follow`. A snapshot replaces everything that came before it. The members of a set appear as fields
+ * with an empty value.
+ */
 export type Change<T = string> =
   | { type: "snapshot"; entries: Map<T, T> }
   | { type: "set"; field: T; value: T }
   | { type: "removed"; field: T };
 
 export interface Node extends Leaderboard {}
-/** A node for servers that are not Colyseus. Nothing of it but a call under way keeps the event loop alive. */
+/**
+ * A node of the cluster, which gives any Node.js program its keys, messages and claims. `docs/embed/node.md` is the
+ * introduction. The node keeps the event loop alive only while a call is pending. Warnings go to standard error, and
+ * `QUORATE_LOG` sets how much is logged.
+ *
+ * ## Calls
+ *
+ * The calls of one `Node` object take effect in the order in which you make them, whether or not you await them. A
+ * failed call rejects with a `QuorateError`. Unlike a presence, a `Node` does not retry failed calls, and it rejects
+ * invalid arguments.
+ *
+ * Writes with no `await` between them are usually replicated as one batch, but they are not a transaction.
+ *
+ * Each object queues at most 65,536 calls or 64 MiB, and a node has at most 131,072 calls waiting for a reply. Further
+ * calls fail with `TRYAGAIN`. Await your writes in long loops, because Node.js keeps every promise in memory until your
+ * code returns to the event loop.
+ *
+ * ## Signals
+ *
+ * When your program handles a SIGTERM or SIGINT, the node begins to `drain`. Call `leave` before the process exits.
+ * While the node is draining or leaving, a second signal ends the process with code 1.
+ *
+ * quorate never changes what the first signal does to your process. But for 500 ms after a SIGTERM, SIGINT, SIGUSR2 or
+ * SIGHUP that your program handles, a duplicate from another process does not end it. npm, for example, forwards a
+ * signal that the whole process group has already received.
+ *
+ * ## Exiting without `leave`
+ *
+ * A node with a URL, a secret or seeds also leaves when its process ends abruptly: by `process.exit`, an uncaught
+ * exception, or a SIGTERM or SIGINT without a listener. The process closes its ports and their connections, waits up to
+ * 2 s for the node to leave, and keeps its exit code. Movable rooms then continue from their last save.
+ *
+ * For this, quorate listens for the two signals while your program does not, and wraps `process.kill`. So a process
+ * whose event loop is blocked does not end on these signals until it runs again.
+ */
 export declare class Node implements Commands {
-  /** Returns at once; calls wait until the node is ready. With a presence: its node, with an order of calls of its own. */
+  /**
+   * Returns immediately. Calls wait up to 30 s for the node to become ready.
+   *
+   * With options, or without an argument, this always starts a node of its own, which takes another UDP port and
+   * another share of the memory. With a presence, it uses that presence's node, and its calls are not ordered with
+   * those of the presence. To share a node with Socket.IO, pass it to `createAdapter`.
+   */
   constructor(options?: NodeOptions | ClusterPresence);
-  /** Starts a node and gives it when it is ready. */
+  /** Creates a `Node` as the constructor does, and waits without a timeout until it is ready. */
   static start(options?: NodeOptions | ClusterPresence): Promise<Node>;
-  /** The page for the game's own server, and options for Redis clients. */
+  /** A handler that serves the status page from your own server, and connection options for Redis clients. */
   readonly ports: Ports;
-  /** Whether this process has a copy of the state now. A light node has none. Read it after `ready()`; it can change at any time. */
+  /**
+   * Whether this process has a copy of the state now. A light node has none. Read it after `ready()`, and expect it to
+   * change at any time.
+   */
   readonly hasCopy: boolean;
+  /** Waits until the node is ready, without a timeout. */
   ready(): Promise<void>;
-  /** What `/status` of a node says: ids, members, voters, leader, peer streams. */
+  /** Returns the node's status, which is the same JSON as `/status` on its HTTP port. */
   status(): Promise<Status>;
   /**
-   * Gives the lead to a process that stays, and keeps serving. The vote moves too, unless the cluster would then survive fewer
-   * failures. Resolves when that is done, when no other process stays, or after 10 s without a leader. It is called automatically
-   * when Colyseus shuts down, and on a SIGTERM or SIGINT that the program handles.
+   * Hands the leadership and a majority of the votes to the processes that stay, and keeps serving. The node keeps its
+   * own vote while the cluster would survive fewer failures without it. Resolves when that is done, when no other
+   * process stays, or after 10 s without a leader.
+   *
+   * A drain begins automatically when Colyseus shuts down, and on a SIGTERM or SIGINT that your program handles.
+   * Calling Colyseus' `stats.excludeProcess` for this process begins one too, which ends when Colyseus next writes the
+   * statistics of this process.
    */
   drain(): Promise<void>;
   /** Ends a drain, so that this process is a full member again. It has no effect once the node has begun to leave. */
   cancelDrain(): void;
-  /** Ends what is under way, hands over and leaves. Waits while another process receives the state from this one, else up to three seconds. */
+  /**
+   * Finishes the pending calls, hands this node's vote over, and leaves the cluster. If a presence or an adapter in
+   * this process still uses the same node, the node keeps running for it.
+   *
+   * If another process is still copying the state from this one, the call waits until that is done. The last process
+   * also waits until the store, if there is one, has every write. Neither wait has a timeout.
+   *
+   * A node that has left frees its ports, files and memory, so the process can start another. The addon's one thread
+   * stays for the next node.
+   */
   leave(): Promise<void>;
   on<E extends keyof NodeEvents>(event: E, listener: (details: NodeEvents[E]) => void): this;
   once<E extends keyof NodeEvents>(event: E, listener: (details: NodeEvents[E]) => void): this;
   off<E extends keyof NodeEvents>(event: E, listener: (details: NodeEvents[E]) => void): this;
-  /** The same commands, whose writes are gone on all nodes as soon as this process is. */
+  /**
+   * The same commands, whose writes are bound to this process: the cluster removes them when the process ends, even by
+   * a crash. `docs/embed/bound-state.md` says how soon.
+   *
+   * You can bind strings, hash fields, members of sets and sorted sets, and integer increments. You cannot bind lists,
+   * stream entries or float increments. To learn which fields or members were removed, use `follow`, because keyspace
+   * notifications name only the keys.
+   *
+   * ## Several writers
+   *
+   * - A string or a hash field belongs to its last writer. If process B binds a field that A had bound, the field stays
+   *   when A ends.
+   * - A member of a set or sorted set belongs to all processes that have added it, and stays until the last of them
+   *   ends.
+   * - An increment belongs to its writer, and only that writer's share of the counter is undone.
+   *
+   * Any process can delete a bound value with the usual command. If an ordinary write overwrites a bound value, the
+   * value is no longer bound, and stays.
+   *
+   * A process that was only hung, stopped or cut off restores its bound state when it returns, and emits
+   * `sessionRenewed`. It skips any key or field that has another value by then.
+   *
+   * ## In a movable room
+   *
+   * Bound state belongs to the process, and does not follow a room that moves. A move does not call `onJoin`, so bind a
+   * player's values again in `onReconnect`, which runs in the new process. If the old process ends before the player is
+   * back, as in a crash, those values are missing in between.
+   *
+   * ## A removal that fails
+   *
+   * In an outage, a call such as `hdel` fails with `UNKNOWN`, `TRYAGAIN` or `CLUSTERDOWN`. You need not repeat it for a
+   * value that the same node has bound. The node remembers the removal, and does not restore the value. If its session
+   * has lasted, it removes the value as soon as the cluster works again. So such a removal takes effect even if its
+   * error says that it had none.
+   *
+   * What happens to the node's own bound values depends on the failed call:
+   *
+   * - They are removed after `DEL`, `UNLINK`, `GETDEL`, `HDEL`, `HGETDEL`, `SREM` and `ZREM`, also in a transaction
+   *   that has only removals, and after a driver's removal of a room.
+   * - They are removed if they match after `ZREMRANGEBYSCORE`, `ZREMRANGEBYLEX`, `ZREMRANGEBYRANK key 0 -1`, `DELEX`
+   *   with `IFEQ` or `IFNE`, and `EXPIRE` or `HEXPIRE` with 0.
+   * - After a removal in a transaction that has other writes, they are not restored, but they stay if the session has
+   *   lasted.
+   * - They stay after a pop, a move, a rename, a script, a flush, or any other removal by rank or condition. Such a
+   *   call does not name a value to discard, and a popped value would reach no caller.
+   *
+   * These rules have some limits:
+   *
+   * - If the node binds the value again and that write takes effect, the earlier removal no longer applies. After a
+   *   bound script, that holds for all of the script's keys.
+   * - Other writers keep their values. A string or field that another process has bound in the meantime stays, and a
+   *   counter loses only this node's share. A member that another process also holds stays until that process ends.
+   * - A race of one round trip remains. If the session has lasted, the node checks who holds a member and then removes
+   *   it, so an add in between is removed too. In a hash that changes all the time, the same goes for an unbound write
+   *   to the field. A call that has failed with `UNKNOWN` may also still take effect itself, like any write.
+   * - The node remembers up to 64 MiB of removals, which is about 200,000, and logs an error beyond that. It soon
+   *   forgets those that name nothing that it has bound.
+   *
+   * ## Consumers of streams
+   *
+   * A bound `XREADGROUP`, `XCLAIM` or `XAUTOCLAIM` binds the consumer. When its process ends, its pending entries count
+   * as idle for an infinite time, so the next `XAUTOCLAIM` gets them without waiting. Nothing is deleted. The binding
+   * ends if a client reads as that consumer without binding.
+   */
   readonly bound: Commands;
-  /** The same commands, whose replies are buffers. */
+  /** The same commands, which return buffers instead of strings. */
   readonly buffers: Commands<Buffer>;
-  /** Publishes; gives how many subscriptions in the whole cluster received it. */
+  /**
+   * Publishes a message, and returns how many subscriptions in the whole cluster have received it. The count never
+   * includes a node without a session.
+   *
+   * The messages of one publisher arrive in order, and at most once. When the call resolves, the message may still be
+   * on its way to other nodes. `docs/embed/pubsub.md` says when messages are lost.
+   */
   publish(channel: string, payload: Data): Promise<number>;
-  /** Publishes without counting: resolves as soon as it is on its way. */
+  /** Publishes a message without counting its receivers. Resolves as soon as the message is on its way. */
   send(channel: string, payload: Data): Promise<void>;
-  /** In effect on every node when it resolves; gives a function that ends it. */
+  /**
+   * Calls `listener` for each message on a channel. Resolves once the subscription is in effect on every node, and
+   * returns a function that ends it. With the option `buffers`, the payload is a buffer.
+   *
+   * If this process does not keep up, its oldest messages are dropped, and the node emits `lost`. A subscription that
+   * is made while the connection to a publisher is broken may also get messages that are older than it. A subscription
+   * does not keep the process alive.
+   */
   subscribe(channel: string, listener: (payload: string, channel: string) => void): Promise<() => Promise<void>>;
   subscribe(channel: string, listener: (payload: Buffer, channel: string) => void, options: { buffers: true }): Promise<() => Promise<void>>;
+  /** Like `subscribe`, for all channels that match a pattern in the syntax of Redis' `PSUBSCRIBE`. */
   psubscribe(pattern: string, listener: (payload: string, channel: string) => void): Promise<() => Promise<void>>;
   psubscribe(pattern: string, listener: (payload: Buffer, channel: string) => void, options: { buffers: true }): Promise<() => Promise<void>>;
+  /**
+   * Returns the channels that have a subscriber anywhere in the cluster, optionally only those that match a pattern.
+   */
   channels(pattern?: string): Promise<string[]>;
-  /** Asks one responder, wherever it is. Default 2,000 ms. */
+  /**
+   * Sends a request to one responder of a channel, wherever it runs, and returns the reply. It fails with these codes:
+   *
+   * - `NORESPONDERS`: the channel has no responder.
+   * - `GONE`: the responder went away before it replied, as when its process dies.
+   * - `DECLINED`: the responder has thrown an error.
+   * - `TIMEOUT`: no reply came within `timeoutMs`, which defaults to 2,000.
+   * - `BUSY`: too many requests are waiting at this node, on the connection, or at the responder.
+   */
   request(channel: string, payload: Data, options?: { timeoutMs?: number }): Promise<string>;
   request(channel: string, payload: Data, options: { timeoutMs?: number; buffers: true }): Promise<Buffer>;
-  /** Replies to requests; gives a function that ends it. */
+  /**
+   * Answers the requests on a channel with the result of `responder`, and returns a function that ends this. If the
+   * responder throws, the request is declined, and the node emits `responderError`.
+   */
   respond(channel: string, responder: (payload: string, channel: string) => Data | number | Promise<Data | number>): Promise<() => void>;
   respond(channel: string, responder: (payload: Buffer, channel: string) => Data | number | Promise<Data | number>, options: { buffers: true }): Promise<() => void>;
-  /** Follows a hash or a set: a snapshot, then each change in commit order. Ends with `break`, with `signal`, or when the node leaves. */
+  /**
+   * Follows a hash or a set. The iterator yields a snapshot of the key, and then every change in the order of the
+   * writes. Fields and values are strings, or buffers with the option `buffers`.
+   *
+   * Following starts when your loop does, and the loop keeps the process alive. It stops on `break` or `return()`, when
+   * `signal` aborts, or when the node leaves.
+   *
+   * ## What a follower sees
+   *
+   * - **Every change, whatever has caused it:** commands, transactions, scripts, expiry, eviction, `RENAME`, `RESTORE`,
+   *   flushes, and bound state that is removed or restored.
+   * - **The net effect of each write.** If a command, transaction or script leaves a field's value unchanged, the field
+   *   is not reported.
+   * - **The changes of one write together.** After the last of them, your copy equals a state that the key really had.
+   *   No timer or I/O callback runs in between, unless the body of your loop awaits one.
+   * - **A missing key as empty.** If the key has another type when you start, the iterator fails with `WRONGTYPE`. If
+   *   it gets another type later, it counts as empty.
+   * - **An expired field when the cluster removes it.** That can be slightly after reads have stopped returning it.
+   *
+   * While the process is cut off from the cluster, the iterator waits, and catches up afterwards. Only its start can
+   * time out, as a read does when the cluster has no leader.
+   *
+   * ## New snapshots
+   *
+   * A follower that has missed changes gets a new snapshot instead, so always replace your copy when you get one. To
+   * find out what has changed, compare the two. A snapshot is never older than your copy, unless the cluster itself has
+   * lost writes. You get one in these cases:
+   *
+   * - Your code reads too slowly, so that more than 4 MiB of changes are queued on the node that serves it. Each change
+   *   counts as its field and value plus 96 bytes.
+   * - One entry of the log creates, deletes or replaces more than 16,384 followed fields, counting both old and new
+   *   ones.
+   * - The node skips part of the log, as after a long network outage, a recovery or a split.
+   * - The node's role changes. On a light node, a new gateway, connection or session has the same effect.
+   * - The gateway of a light node is shutting down. The light node then reads the whole key twice a second, and yields
+   *   a snapshot if it has changed.
+   *
+   * ## Cost
+   *
+   * Following causes no writes, and does not make a light node keep a copy of the state. A change costs the same in a
+   * hash of any size, and a snapshot costs as much as `HGETALL`. A node that serves followers does one extra lookup for
+   * each written key.
+   *
+   * Follow a key once in each process, and pass the changes on to your players. On a light node, every follower has its
+   * own byte stream to the gateway, which carries up to 64 KiB per round trip.
+   */
   follow(key: Data, options?: { buffers?: false; signal?: AbortSignal }): AsyncIterableIterator<Change>;
   follow(key: Data, options: { buffers: true; signal?: AbortSignal }): AsyncIterableIterator<Change<Buffer>>;
-  /** Claims a name; gives null if it has an owner, which may be this process. A state without an owner stays for `keepMs`, by default an hour. */
+  /**
+   * Tries to take the lock on a name, at the cost of one write. It does not wait for the lock, but returns `null` if
+   * the name has an owner, even if that is this process.
+   *
+   * `keepMs` is how long the saved state is kept while the name has no owner, and defaults to an hour.
+   *
+   * If the call fails, even with `UNKNOWN`, the node releases the name in case it was granted.
+   */
   claim(name: Data, options?: { keepMs?: number }): Promise<Claim | null>;
-  /** Gives the id and the name of the node that owns a name. */
+  /**
+   * Returns the id and the name of the node that owns a name, with the claim's epoch, or `null` if there is no owner.
+   * This read sees every write that completed before it.
+   */
   owner(name: Data): Promise<{ node: string; name: string; epoch: number } | null>;
-  /** Gives what was saved last for a name, without claiming it. */
+  /**
+   * Returns the saved state of a name without claiming it, or `null` if there is none. This read sees every write that
+   * completed before it.
+   */
   saved(name: Data): Promise<Buffer | null>;
-  /** Resolves once all that this node has seen committed would survive the loss of this machine, or at once without a store. Rejects with `NOTSTORED` while it needs a store that is down. */
+  /**
+   * Waits until every write that this node has seen succeed would survive the loss of its machine. Call it right after
+   * the write, because it does not report writes that a recovery has lost before the call.
+   *
+   * It resolves at once if there is no store, or if no machine has a majority of the votes. Otherwise it waits for an
+   * upload to the store. The wait ends within 12 s, and can fail with these codes:
+   *
+   * - `NOTSTORED`: an upload has taken 5 s. Further calls fail at once until the store has caught up. The writes are in
+   *   effect, so do not repeat them. Call `durable` again after a pause, or accept the risk.
+   * - `UNKNOWN`: the node has no leader, or other nodes have taken over in the meantime. The writes may be undone, so
+   *   check them or write them again.
+   */
   durable(): Promise<void>;
-  /** Tells of names with a saved state and no owner, first of those that there are; gives a function that ends it. One node is told a moment before the others, so that claims spread evenly, unless `delay` is false. */
+  /**
+   * Calls `listener` for each name with this prefix that has a saved state but no owner: first for the existing ones,
+   * and then for each new one. Returns a function that ends this. An owner that dies before its first save is not
+   * reported.
+   *
+   * To spread the work over the cluster, one node, chosen by the name, is notified immediately. The others are notified
+   * 75 to 150 ms later, or more on a slow network. Without that delay, the leader would win most claims. Pass
+   * `{ delay: false }` to turn it off.
+   */
   vacant(prefix: Data, listener: (name: string) => void, options?: { delay?: boolean }): Promise<() => void>;
-  /** Takes the byte streams that nodes open to a service of this one; gives a function that ends it. */
+  /**
+   * Calls `listener` for each byte stream that a node opens to this service name on this node, and returns a function
+   * that ends this. Up to 4,096 streams can wait to be accepted.
+   */
   listen(service: Data, listener: (stream: ByteStream) => void): Promise<() => void>;
-  /** Opens a byte stream to a service of the node with this id. */
+  /**
+   * Opens a byte stream to a service of the node with this id, such as the `node` in a result of `owner`. A node can
+   * have 16,384 streams open to another node.
+   *
+   * It fails with `REFUSED` if the other node does not listen for that service name, and with `UNREACHABLE` if that
+   * node is gone or does not answer.
+   */
   connect(node: string, service: Data): Promise<ByteStream>;
   command: Commands["command"];
   transaction: Commands["transaction"];
@@ -349,5 +917,5 @@ declare const quorate: {
   Node: typeof Node;
   QuorateError: typeof QuorateError;
 };
-/** All of it as one object, which is what `require("quorate")` gives. */
+/** All exports as one object, which is what `require("quorate")` returns. */
 export default quorate;

@@ -51,7 +51,7 @@ export interface Status {
     /** Why it cannot serve, unless it is ready. */
     reason: string | null;
     certificate_expires_ms: number | null;
-    /** For how long its event loop has been hanging. */
+    /** How long its event loop has been blocked. `null` unless that is longer than `cluster.session_timeout`. */
     stalled_ms: number | null;
     /** Whether it has a copy of the state. */
     copy?: boolean;

@@ -1,6 +1,21 @@
 // Warns when a server starts if its next deploy would lose matches, and says what to change. The rules are the
 // crate's, in `src/node/hosting/deploys.rs`.
 //
+// An attached server warns in these cases, where a URL counts as a secret:
+//
+// - Railway (`RAILWAY_REPLICA_ID` or `RAILWAY_DEPLOYMENT_ID`): it has no secret, or no draining time in
+//   `RAILWAY_DEPLOYMENT_DRAINING_SECONDS` or `QUORATE_GRACE_SECONDS`. With a volume, it needs a store or a data folder
+//   in place of the secret.
+// - Render (`RENDER`): it has no secret, or on the free plan no store.
+// - Fly.io (`FLY_APP_NAME`): it has no secret, or it sees no other machine and has neither a store nor a data folder.
+// - Heroku (`DYNO`): it has no store.
+// - Cloud Run (`K_REVISION`): it lacks a secret or a store.
+//
+// There is no warning on Colyseus Cloud (`COLYSEUS_CLOUD`), whose processes share a machine.
+//
+// The warning also names a start through `npm start` or a similar script, which may not pass SIGTERM on. That applies
+// on other hosts too, if there is a secret and `NODE_ENV` is `production`, except under PM2 and systemd.
+//
 // Invariant: a process gets at most one such warning, and none in development or in tests.
 "use strict";
 

@@ -1,5 +1,21 @@
 // The route `/__ready` on the game's own port, for a platform's health check.
 //
+// `defineServer`, and `attach` for Colyseus or Socket.IO, answer it before any route of the game:
+//
+// - 200 `ready`: the node serves, or has been halted for less than 5 s, as in an election.
+// - 503 `not ready: joining the cluster`, `not ready: copying the cluster's data` or `not ready: the game is starting`:
+//   the process is starting.
+// - 503 `not ready: the cluster is unavailable`: the node stays halted. `npx quorate status` gives the reason.
+// - 503 `not ready: another instance has taken over`: the process has handed over through the store.
+// - 503 `not ready: shutting down`: the server is closing.
+//
+// Colyseus' `server.listen` waits until the process has analyzed its movable rooms and joined its cluster, and no path
+// of the server answers before that. A start can wait for minutes if machines are missing.
+//
+// A platform should not restart a process because this check fails, since the process may be waiting for other nodes
+// while it holds the last copy of the state. Where one check decides both routing and restarts, as on Render, the fleet
+// therefore needs a store.
+//
 // Invariant: anyone can reach that port, so each answer is a fixed text, from here or from the crate's
 // `src/node/hosting/health.rs`.
 "use strict";
