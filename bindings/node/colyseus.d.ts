@@ -10,15 +10,16 @@ export interface AttachOptions {
    * "disconnect", the default, the rooms pause, and the players are disconnected so that they can reconnect to a room's
    * next owner. With "play" they stay, and their progress is lost if another process has taken the room over.
    *
-   * The pause begins half a second after `cluster.session_timeout`. A player who has just joined is disconnected only
-   * once the client would reconnect. The room's timers stand still, and its hooks are not called. When the cluster is
-   * back, a room that no other process has taken continues where it was.
+   * With "disconnect", the pause begins half a second after `cluster.session_timeout`. A player who has just joined is
+   * disconnected only once the client would reconnect. The room's timers stand still, and its hooks are not called.
+   * When the cluster is back, a room that no other process has taken continues where it was.
    *
    * No seat expires during an outage, even if your `onDrop` has set its time. The process also delays its answers to a
    * reconnecting client, so that the client's 15 attempts last for five minutes or more.
    *
-   * If the missing voters are provably stopped or dead, no other process can take the rooms, so they play on unsaved.
-   * Rooms with `holdOutput` then pause, but keep their players.
+   * If the missing voters are provably stopped or dead, no other process can take the rooms, so they play on. No room
+   * is saved while the cluster is down, so a crash at the end of the outage undoes all play during it. Rooms with
+   * `holdOutput` pause instead, but keep their players.
    */
   whenCutOff?: "disconnect" | "play";
   /**
@@ -26,17 +27,18 @@ export interface AttachOptions {
    *
    * ### What happens to such a room
    *
-   * 1. It keeps running in the old process, and moves as soon as it can. If its data does not fit a release, that
-   *    release is asked again only once a minute and 5 s before the end, unless the cause is a pending callback.
+   * 1. It keeps running in the old process, and moves as soon as it can. If a release has refused the room because its
+   *    data does not fit, quorate retries with that release only once a minute, and once more 5 s before the time is
+   *    up. If the cause is a pending callback, retries are not delayed in this way.
    * 2. After 3 s it is locked, or at once if none of the other processes has its room type and `version`. If your class
    *    defines `onBeforeShutdown`, that runs now, and quorate stops trying to move the room.
    * 3. When the time is up, the room is closed. `onLeave` and `onDispose` run, and the players get the close code 4001.
    *
    * ### The default, and the grace period
    *
-   * The grace period is the time between your platform's signal and its kill. If quorate knows it, the default is all
-   * of it but the last 8 s. With a grace period of less than 20 s, or an unknown one, the default is 12 s. Whatever you
-   * set, rooms are closed at least 3 s before a known grace period ends, or halfway through one of less than 6 s.
+   * The grace period is the time between your platform's signal and its kill. If quorate knows it, and it is at least
+   * 20 s, the default is all of it but the last 8 s. Otherwise the default is 12 s. Whatever you set, rooms are closed
+   * at least 3 s before a known grace period ends, or halfway through one of less than 6 s.
    *
    * quorate reads PM2's `kill_timeout` and Railway's `RAILWAY_DEPLOYMENT_DRAINING_SECONDS`, and knows Heroku's 30 s and
    * Cloud Run's 10 s. On Render it assumes 30 s, unless you set this option. On other platforms, or after raising
@@ -57,7 +59,7 @@ export interface AttachOptions {
    * crash loses them. The latency of the SDK's debug panel does no harm.
    */
   crashEveryMs?: number;
-  /** The `saveEveryMs` of movable rooms that set none. Default 0, and 1,000 with `defineServer`. */
+  /** The `saveEveryMs` of movable rooms that set none. Default 1,000 with `defineServer`, and 0 with `attach`. */
   saveEveryMs?: number;
   /**
    * Whether the listings of movable rooms have the process' `publicAddress`. Default `false`, because a client would
@@ -142,10 +144,16 @@ export interface AttachOptions {
 
 /**
  * Lets this process accept the players of any room in the fleet, take rooms over, and answer health checks at
- * `/__ready`. Call it once, before `listen`. `defineServer` calls it for you.
+ * `/__ready`. Call it once in every process, before `listen`. `defineServer` calls it for you.
+ *
+ * Call it yourself if you create the server with a `ClusterPresence` and a `ClusterDriver`, and remove the server's
+ * `publicAddress`. `attach(server, { saveEveryMs: 1000 })` then does the rest of what `defineServer` does.
  *
  * A player who enters at another process than the room's is connected to that one, whether the room is movable or not.
  * So your processes can share one port, behind a round-robin load balancer or in PM2's cluster mode.
+ *
+ * The header of `lib/hosting/health.cjs` lists the answers of `/__ready`. If the next deploy on your platform would
+ * lose matches, the server warns at its start; `lib/hosting/deploy-check.cjs` lists the cases.
  *
  * ### In a deploy
  *
@@ -181,7 +189,8 @@ export interface AttachOptions {
  * save. If its machine is frozen, it loses them after `cluster.session_timeout`, because that looks like a death. The
  * Colyseus client has no heartbeat and notices neither, so let your load balancer close connections on which the server
  * is silent. When such a process runs again, each room that no other process has opened continues from memory. For the
- * other rooms, it forwards players to the new owner, and overwrites neither the listing nor the save.
+ * other rooms, it forwards players to the new owner, and overwrites neither the listing nor the save. `hangTimeoutMs`
+ * in `index.d.ts` describes the TCP port by which the others tell a stopped process from a dead one.
  *
  * The header of `lib/colyseus/recovery/vacant-rooms.cjs` has the special cases, such as a room that cannot be restored.
  *
@@ -202,6 +211,10 @@ export declare function attach(server: object, options?: AttachOptions): void;
 
 /**
  * Colyseus' `defineServer`, with a `ClusterPresence`, a `ClusterDriver` and `attach`. It needs Colyseus 0.17 or 0.18.
+ *
+ * It also works without any movable room, and still forwards players, so that they need only one address. The code for
+ * movable rooms is loaded only once the game has such a room. Until then, it wraps no timer function, and starts no
+ * thread or async hook. `ClusterDriver` in `lib/driver.d.ts` describes how joins wait, and where a new room runs.
  *
  * `quorate` takes the options of a node, of a presence and of `attach`. Two defaults differ: `saveEveryMs` is 1,000,
  * and `isolateTests` is on unless the node has `seeds`, `secret`, `secretFile`, `dataDir`, `bootstrapExpect` or
@@ -367,7 +380,7 @@ export interface MovableOptions<Room = any> {
    * - A renamed tag (see `migrate`) has a space in it, or is only in the room's metadata.
    * - Behaviour moves into a new subclass. Restored objects keep their old class, so they would lack it.
    *
-   * ### Changes after which a room always stays
+   * ### Changes after which no room can move to the release
    *
    * `migrate` cannot help if a release does one of these things:
    *
@@ -382,18 +395,18 @@ export interface MovableOptions<Room = any> {
   version?: string | number;
   /**
    * Whether quorate keeps a player's seat for `reconnectSeconds` when its connection breaks, in a game that does not
-   * handle drops itself. Default `true`. With `false`, the room is always told at once, as in plain Colyseus, and
-   * players still follow a deploy or a crash.
+   * handle drops itself. Default `true`. With `false`, the room's `onDrop` or `onLeave` always runs at once, as in
+   * plain Colyseus, and players still follow a deploy or a crash.
    *
    * No seat is held for a player who leaves, closes the page or is kicked, or in a `QueueRoom`. Otherwise it depends on
    * the room's code:
    *
-   * - If it calls `allowReconnection` anywhere, it is told at once, and decides.
+   * - If it calls `allowReconnection` anywhere, its `onDrop` or `onLeave` runs at once, and decides whether to keep the
+   *   seat.
    * - If it has no `onDrop`, the player stays in `this.clients`, and what you send waits. Then either `onReconnect`
    *   runs, or `onLeave` with the code 1006. Until then, the other players see no notice.
-   * - If it has `onDrop`, and also has `onReconnect` or sets this option or `reconnectSeconds`, `onDrop` runs at once.
-   *   quorate then calls `allowReconnection` for you.
-   * - If it has only `onDrop`, it is told at once, and `onLeave` follows.
+   * - If it has `onDrop`, that runs at once. quorate then calls `allowReconnection` for you, provided that the room has
+   *   `onReconnect`, or that you have set this option or `reconnectSeconds`. Otherwise `onLeave` follows at once.
    *
    * ### When a seat is given up early
    *
@@ -442,7 +455,7 @@ export interface MovableOptions<Room = any> {
    */
   holdOutput?: boolean;
   /**
-   * Whether a waiting room is compared with its last save less often, which saves CPU time but lets a crash lose more.
+   * Whether an idle room is compared with its last save less often, which saves CPU time but lets a crash lose more.
    * Default `false`.
    *
    * Every movable room sleeps while nothing happens in it, which stops its patch timer. A message, a timer or a call of
@@ -469,7 +482,7 @@ export interface MovableOptions<Room = any> {
   /**
    * Whether the fleet has only one room of this type. Default `false`.
    *
-   * Creating another returns the existing one, so every process can call `matchMaker.createRoom` at startup. With
+   * Creating a second room returns the existing one, so every process can call `matchMaker.createRoom` at startup. With
    * `autoDispose = false`, the room runs and moves without players. If it cannot move, it is created from scratch.
    */
   singleton?: boolean;
@@ -582,7 +595,7 @@ export interface MovableOptions<Room = any> {
    * - Upgrading a library whose objects the room holds. For a library without classes, this applies only if semver
    *   marks the new version as incompatible.
    *
-   * `version` lists the changes that no check can see, and those after which a room always stays.
+   * `version` lists the changes that no check can see, and those after which no room can move to the release.
    *
    * ### Rolling back
    *
@@ -630,9 +643,9 @@ export interface MovableOptions<Room = any> {
  * adds them. A room that was saved without hooks is restored without them, so `onRestoreRoom` does not run in that
  * deploy.
  *
- * If your rooms already move, add the hooks in one deploy, and `leaveOut` in the next. With both at once, the running
- * rooms stay, because they would lose those fields. Hooks do not carry ordinary timers that start during play, so first
- * change those to `after` and `every`, and let the older matches finish.
+ * If your rooms already move, take three deploys. First change the timers that start during play to `after` and
+ * `every`, because hooks do not carry ordinary ones, and let the older matches finish. Then add the hooks, and only
+ * after that `leaveOut`. If you add both at once, the running rooms cannot move, because they would lose those fields.
  */
 export interface MovableHooks<Cached = any> {
   /**
@@ -776,16 +789,17 @@ export interface MovableHooks<Cached = any> {
  *    database write there happens twice. If that player has left or was kicked, its connection closes now.
  * 8. Colyseus' own records start anew: its timeouts for reservations and empty rooms, its count of clients and the lock
  *    that follows from it, and the order of the objects in a new player's first state.
- * 9. Afterwards, an error that would end the process ends only the room.
+ * 9. Once a room has been restored, an uncaught error of its code that would end the process ends only that room.
+ *    Otherwise a bad save could crash every process that restores it.
  *
  * ### Effects on the process
  *
- * Before the server listens, it analyzes all code that its movable rooms can reach, so leave `movable` off the types
- * that cannot move anyway. The header of `lib/colyseus/room/analysis-cache.cjs` says where the results are kept.
+ * Before the server listens, quorate analyzes all code that the movable rooms can reach, so leave `movable` off the
+ * types that cannot move anyway. The header of `lib/colyseus/room/analysis-cache.cjs` says where the results are kept.
  *
- * To track what a room starts, quorate uses promise hooks, and wraps `setTimeout`, `setInterval`, `clearTimeout`,
- * `clearInterval`, `process.emit` and those methods of your game that start timers. If a paused or restored room reads
- * `performance.now`, `hrtime` or `uptime`, those are wrapped too.
+ * To track what a room starts, quorate uses promise hooks and an async hook, and wraps `setTimeout`, `setInterval`,
+ * `clearTimeout`, `clearInterval`, `process.emit` and those methods of your game that start timers. If a paused or
+ * restored room reads `performance.now`, `hrtime` or `uptime`, those are wrapped too.
  *
  * `Number(setInterval(…))` still clears its timer after a move. That number has 53 bits, so do not truncate it, and do
  * not pass it to a `clearInterval` that was stored before `attach` ran.
@@ -800,10 +814,12 @@ export declare function movable<Game extends new (...args: any[]) => object>(
 
 /**
  * Saves a movable room now. When it resolves, no crash takes the room back before this moment, so await it before you
- * tell players a result that must stay. It rejects if the room could not be saved.
+ * tell players a result that must stay. It rejects if the room could not be saved. The sections below say which losses
+ * of machines the save survives.
  *
- * A restored room has the saved data, but does not resume the method that was waiting here. So retry the work that
- * follows from a timer. In a deploy, a room stays paused for up to 6 s, so that a method that awaits `save` can end.
+ * A restored room has the saved data, but does not resume the method that was waiting here. So use a timer to retry the
+ * work that comes after the save. In a deploy, a room stays paused for up to 6 s, so that a method that awaits `save`
+ * can end.
  *
  * ### What it waits for
  *
@@ -821,8 +837,8 @@ export declare function movable<Game extends new (...args: any[]) => object>(
  * the store answers with errors, and for the 10 s that a request takes to fail if it does not answer. If the store
  * works but the upload is slow, `save` waits for up to two minutes, or for 5 s while the room has to move.
  *
- * Before a step that you cannot take back, such as a payment, pass `{ strict: true }`. In all these cases, the call
- * then rejects with `NOTSTORED` within about 5 s, so catch the error and try again.
+ * Before a step that you cannot take back, such as a payment, pass `{ strict: true }`. If the store is slow or down,
+ * the call then rejects with `NOTSTORED` within about 5 s, so catch the error and try again.
  *
  * ### Why rewards do not belong in `onLeave` or `onDispose`
  *
@@ -850,7 +866,8 @@ export declare function save(room: object, options?: { strict?: boolean }): Prom
  * from `onCreate` on.
  *
  * With a `client`, for `onReconnect`, it returns whether that player is back for the first time since a crash, and
- * needs its prompt again. That is false for a client that uses `reliable`, unless its page was reloaded.
+ * needs its prompt again, such as the message that says whose turn it is. That is false for a client that uses
+ * `reliable`, unless its page was reloaded.
  *
  * If a second prompt does no harm, send it in every `onReconnect`, which also covers page reloads and broken
  * connections. A prompt is not enough if the client builds its screen from a series of messages. Such a game needs

@@ -1,4 +1,5 @@
 // The types and the API reference of the package `quorate`. Those of the driver are in `lib/driver.d.ts`.
+// These types need the package `@types/node`.
 
 /// <reference types="node" />
 
@@ -46,7 +47,7 @@ export type { WarningCode } from "./lib/warnings";
  *
  * Bundlers cannot include the native addon, so keep `quorate` outside your bundle, and install it where the bundle
  * runs. With a CommonJS bundle from esbuild, you can instead copy the file `quorate.PLATFORM.node` from
- * `node_modules/quorate` next to the bundle.
+ * `node_modules/quorate` next to the bundle, unless you use movable rooms.
  */
 export interface NodeOptions {
   /**
@@ -133,9 +134,10 @@ export interface NodeOptions {
    * its players wait, as they would with Redis.
    *
    * After `hangTimeoutMs`, but no sooner than `cluster.session_timeout`, the process counts as hung. If it hangs in the
-   * code of a movable room, it sets that room aside and exits. Otherwise it loses its claims, so its movable rooms go
-   * to other processes and continue from their last save. Its other rooms and its bound state are hidden until it runs
-   * again. A movable room that no other process has taken by then continues from memory.
+   * code of a movable room, it sets that room aside and exits (see `exitOnHang` in `colyseus.d.ts`). Otherwise it loses
+   * its claims, so its movable rooms go to other processes and continue from their last save. Its other rooms and its
+   * bound state are hidden until it runs again. A movable room that no other process has taken by then continues from
+   * memory.
    *
    * The process loses nothing in these cases:
    *
@@ -260,7 +262,7 @@ export interface Leaderboard<T = string> {
    * pass 0 and 9. By default it returns all members.
    */
   zrevrange(key: string, start?: number, stop?: number): Promise<Array<{ member: T; score: number }>>;
-  /** Returns a member and up to `reach` (default 5) neighbours on each side, or nothing if the member is missing. */
+  /** Returns a member and up to `reach` (default 5) neighbours on each side, or `[]` if the member is missing. */
   zaround(key: string, member: Data, reach?: number): Promise<Array<{ rank: number; member: T; score: number }>>;
   /** Removes members, and returns how many of them existed. */
   zrem(key: string, ...members: Data[]): Promise<number>;
@@ -317,10 +319,11 @@ export interface ClusterPresence extends Leaderboard {}
  * - **Callbacks** of `subscribe` run on a later tick, even for a message from the same process.
  * - **Order.** A published message waits up to a second for your earlier writes, including those that you did not
  *   await.
- * - **Lost messages** cause a warning, except for those that a killed process may not have sent.
+ * - **Lost messages** cause a warning. There is none for the messages that a process had not yet sent when it was
+ *   killed.
  * - **Colyseus' own channels.** Most calls to rooms and processes go straight to their process, so a monitor that
- *   subscribes to `$<roomId>`, `p:*` or `ipc:*` misses them. A Redis client that subscribes to `$lobby` gets the room's
- *   listing after `<roomId>,0,`.
+ *   subscribes to `$<roomId>`, `p:*` or `ipc:*` misses them. A Redis client that subscribes to `$lobby` gets messages
+ *   in which the room's listing follows the usual `<roomId>,0,`.
  * - **Exit.** A subscription does not keep the process alive, as a connection to Redis does. A script that only
  *   subscribes exits at once with code 0, unless it keeps a server or a timer running.
  * - **`pub` and `sub`** do not exist. If a library needs an ioredis client, as the sessions of `@colyseus/auth` 0.16
@@ -399,7 +402,7 @@ export type Data = string | Uint8Array;
 export interface Commands<T = string> extends Leaderboard<T> {
   /**
    * Runs any Redis command that works on keys. Arguments are strings, numbers or buffers, and arrays among them are
-   * spread.
+   * spread. Commands that concern the server or the connection, such as `CONFIG`, need a Redis client.
    *
    * In the reply, integers and scores are numbers, a missing value is `null`, and pairs come as one flat array:
    *
@@ -472,7 +475,7 @@ export interface NodeEvents {
   boundTaken: { session: string; node: string; count: number };
   /** The node could not send some keyspace notifications. `count` is `null` if their number is unknown. */
   notificationsLost: { count: number | null };
-  /** `count` events before this one were dropped, because the process did not take them in time. */
+  /** `count` events before this one were dropped, because the process did not read them in time. */
   missed: { count: number };
   /**
    * Messages to this node were lost. The event is emitted before the next message is delivered.
@@ -587,8 +590,8 @@ export type Change<T = string> =
 export interface Node extends Leaderboard {}
 /**
  * A node of the cluster, which gives any Node.js program its keys, messages and claims. `docs/embed/node.md` is the
- * introduction. The node keeps the event loop alive only while a call is pending. Warnings go to standard error, and
- * `QUORATE_LOG` sets how much is logged.
+ * introduction. The node keeps the event loop alive only while a call is pending, a `follow` loop runs, or a byte
+ * stream is read. Warnings go to standard error, and `QUORATE_LOG` sets how much is logged.
  *
  * ## Calls
  *
@@ -607,7 +610,7 @@ export interface Node extends Leaderboard {}
  * When your program handles a SIGTERM or SIGINT, the node begins to `drain`. Call `leave` before the process exits.
  * While the node is draining or leaving, a second signal ends the process with code 1.
  *
- * quorate never changes what the first signal does to your process. But for 500 ms after a SIGTERM, SIGINT, SIGUSR2 or
+ * quorate never changes whether the first signal ends your process. But for 500 ms after a SIGTERM, SIGINT, SIGUSR2 or
  * SIGHUP that your program handles, a duplicate from another process does not end it. npm, for example, forwards a
  * signal that the whole process group has already received.
  *
@@ -736,8 +739,8 @@ export declare class Node implements Commands {
   /** The same commands, which return buffers instead of strings. */
   readonly buffers: Commands<Buffer>;
   /**
-   * Publishes a message, and returns how many subscriptions in the whole cluster have received it. The count never
-   * includes a node without a session.
+   * Publishes a message, and returns how many subscriptions in the whole cluster it was sent to. The count leaves out
+   * those on a node whose session has ended.
    *
    * The messages of one publisher arrive in order, and at most once. When the call resolves, the message may still be
    * on its way to other nodes. `docs/embed/pubsub.md` says when messages are lost.
@@ -850,8 +853,9 @@ export declare class Node implements Commands {
    * Waits until every write that this node has seen succeed would survive the loss of its machine. Call it right after
    * the write, because it does not report writes that a recovery has lost before the call.
    *
-   * It resolves at once if there is no store, or if no machine has a majority of the votes. Otherwise it waits for an
-   * upload to the store. The wait ends within 12 s, and can fail with these codes:
+   * If no machine has a majority of the votes, the writes are on several machines already, so it resolves at once.
+   * Otherwise it waits for an upload to the store. Without a store it always resolves at once, even if only one machine
+   * has the writes. The wait ends within 12 s, and can fail with these codes:
    *
    * - `NOTSTORED`: an upload has taken 5 s. Further calls fail at once until the store has caught up. The writes are in
    *   effect, so do not repeat them. Call `durable` again after a pause, or accept the risk.

@@ -192,7 +192,7 @@ export declare function attach(server: Server<any, any, any, any>, options: Atta
 export interface AttachOptions {
   /**
    * Whether a WebSocket for another process of the same Linux machine is passed to it, instead of being forwarded byte
-   * by byte. Default true.
+   * by byte. Default true. `passSockets` in `colyseus.d.ts` lists the cases in which it is forwarded anyway.
    */
   passSockets?: boolean;
 }

@@ -16,6 +16,10 @@
 // 5 s, or for WATCH_SECONDS. If one fails, the script exits with code 1. Then put the previous release back on disk,
 // and run the script again. Otherwise PM2 would load the broken release the next time that it restarts a process.
 //
+// To roll back, stop the rollout, and run this on each machine that has the bad release, one after the other:
+//
+//   git checkout "$GOOD_TAG" && npm ci && npm run build && node pm2-deploy.mjs game
+//
 // The trial runs your startup code against your real database. In its empty cluster it also gets every claim, and
 // creates singleton rooms again, so a job that must run only once should check the variable QUORATE_TRIAL. With that
 // variable, the npm package ignores the URL, the store and the options of its node. A wrong option therefore shows only

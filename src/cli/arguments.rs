@@ -85,6 +85,8 @@ pub(crate) enum Command {
     /// `PING` and `SELECT`. For writing back, it also needs `RESTORE`, `UNLINK`, `SCAN`, `SCRIPT`
     /// and `FUNCTION`.
     ///
+    /// If an earlier trial has left data in the cluster, choose another cluster name.
+    ///
     /// Until the promotion, the bridge forwards its clients' commands to Redis, and you can go back
     /// by pointing them at Redis and stopping the node. The other nodes answer writes with
     /// `READONLY`, and their reads lag behind Redis. While a snapshot loads, they can return a mix
@@ -312,6 +314,9 @@ pub(crate) struct Follow {
     ///
     /// Commands pause until Redis has caught up, and from then on Redis answers them. Open `WATCH`
     /// transactions and blocked commands are affected as in a promotion.
+    ///
+    /// If your game already uses `ClusterPresence` and `ClusterDriver`, first deploy it with the
+    /// Redis classes and the bridge's port. Then demote, and point the game at Redis.
     #[arg(long, conflicts_with_all = ["promote", "write_back"])]
     pub(crate) demote: bool,
     /// The flags of the node.

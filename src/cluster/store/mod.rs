@@ -91,7 +91,7 @@
 //! | With a URL that names no hosts, no other container reaches the store while the running ones reach neither the store nor that container, and have not yet read its notice. Reading the notice takes up to 10 s. | Both sides serve. The new one reports that writes may be lost. The old one stops when it reaches the store again, reports that two sides have served, and saves what differs in a file. |
 //! | If a data folder has gone back to an earlier state, its node reads the store before its log grows past the chain, or its log still has an entry of another term at the chain's end. | The folder's history continues or replaces the chain, without a report. |
 //! | No two running machines have the same boot id, host name and address, as clones of one snapshot might. | One may take the other for dead, and both serve for up to 7 s. |
-//! | The platform ends the old containers only once the new ones are ready. | After a deploy with a wrong key, nothing serves until the next deploy. |
+//! | The platform ends the old containers only once the new ones are ready. | After a deploy with a wrong key, nothing serves, and the old containers' last writes are only in memory until the next deploy. |
 //! | Wall clocks differ by less than an hour. | The epoch of a new claim can be below that of a claim that was lost. |
 //!
 //! # Tests
