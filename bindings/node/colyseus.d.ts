@@ -786,7 +786,8 @@ export interface MovableHooks<Cached = any> {
  *    `onDrop` and `onReconnect`, their pending requests fail, and the room gets `onReconnect`.
  * 7. The room type emits `create` and `dispose`. `onCreate` runs again, but `onJoin` and `onDispose` are not called. If
  *    `onDrop` or `onLeave` is awaiting `allowReconnection` and has code after that, its first part runs again, so a
- *    database write there happens twice. If that player has left or was kicked, its connection closes now.
+ *    database write there happens twice. If such a hook waits for a player who has left or was kicked, the move
+ *    closes that player's connection.
  * 8. Colyseus' own records start anew: its timeouts for reservations and empty rooms, its count of clients and the lock
  *    that follows from it, and the order of the objects in a new player's first state.
  * 9. Once a room has been restored, an uncaught error of its code that would end the process ends only that room.
