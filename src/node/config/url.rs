@@ -426,7 +426,8 @@ impl Url {
         if let Some(name) = &self.cluster {
             cluster.id = name.clone();
         }
-        if cluster.bootstrap_expect == 1 {
+        // A restored cluster begins on one node, so it does not wait for the expected number.
+        if cluster.bootstrap_expect == 1 || node.restore.is_some() {
             cluster.bootstrap_expect = super::ClusterConfig::FLEET;
         }
         node.seeds.retain(|seed| !self.seeds.contains(seed));
@@ -547,6 +548,18 @@ mod tests {
             (&node.seeds[..], node.vote, cluster.join_only),
             (&["a:7370".to_owned()][..], false, false)
         );
+    }
+
+    #[test]
+    fn a_restore_takes_the_configuration_of_a_fleet_that_waits_for_three_nodes() {
+        for (restore, expected) in [(None, 3), (Some("dump.rdb".into()), 0)] {
+            let mut config = Config::default();
+            config.cluster.bootstrap_expect = 3;
+            config.node.restore = restore;
+            parse_url("a,b,c/arena").unwrap().apply(&mut config);
+            config.check().unwrap();
+            assert_eq!(config.cluster.bootstrap_expect, expected);
+        }
     }
 
     #[test]
