@@ -249,7 +249,8 @@ pub(crate) async fn run(shared: Arc<Voters>) {
             continue;
         }
         while let Some((session, from, to)) = next_change(&shared, &mut timers) {
-            tracing::info!(node = ?replica.state.node_of(session), ?from, ?to, "changing a node's role");
+            let node = replica.state.node_of(session).map(tracing::field::display);
+            tracing::info!(node, ?from, ?to, "changing a node's role");
             let _late = timeout(
                 timeouts::CALL_TIMEOUT,
                 shared.requests.propose(Action::set_role(session, from, to)),

@@ -108,7 +108,10 @@ pub(super) fn validate(
     if let Some(expected) =
         hello.expected.filter(|id| *id != local.node && hello.node != local.node)
     {
-        return Err(format!("node {expected} was expected, node {} is here", local.node));
+        let node = local.node;
+        return Err(format!(
+            "node {expected} was expected, node {node} is here, as after a restart"
+        ));
     }
     Ok((Remote { id: hello.node, name: hello.name, address: hello.advertise }, version))
 }

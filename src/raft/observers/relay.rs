@@ -353,8 +353,8 @@ impl Feed<'_> {
         };
         let resume = self.resume.take().filter(|resume| resume.last == last);
         let from = resume.map_or(0, |resume| resume.chunks);
-        let node = self.shared.followers.node(self.slot);
-        tracing::info!(?node, index = last.index(), from, "sending a snapshot to a follower");
+        let node = self.shared.followers.node(self.slot).map(tracing::field::display);
+        tracing::info!(node, index = last.index(), from, "sending a snapshot to a follower");
         // Advance first, so that compaction keeps the entries that follow the snapshot.
         self.advance(last.index().saturating_add(1))?;
         let vote = self.shared.vote_for(last);

@@ -179,7 +179,8 @@ async fn end_if_silent(shared: &Requests, session: SessionId, due: Instant, term
     // stays if the proposal fails, because the next leader may still commit it.
     shared.departed.record_timeout(session);
     let timeout = shared.replica.timing().session_timeout;
-    tracing::warn!(%session, ?node, ?timeout, "ending a session that was silent for too long");
+    let node = node.map(tracing::field::display);
+    tracing::warn!(%session, node, ?timeout, "ending a session that was silent for too long");
     let appended = shared.append_locked(&mut order, Action::Expire { session }).boxed().await;
     drop(order);
     if let Ok(outcome) = appended {
