@@ -11,6 +11,8 @@ use crate::harness::process::binary;
 
 const FILE: &str = "result.json";
 const EXPLANATION: &str = "\
+- A family runs for as many **minutes** as the command says, and `partitions` for four. With `--brief`, a run need not meet every \
+kind of fault of its family. So the table is a sample, and the longest outage depends on which faults were drawn.
 - An **operation** is one request of a client. Those that failed or timed out during a fault count too.
 - A **fault** counts only once the test has seen its effect. [Each family](docs/faults.md) has several kinds.
 - A **lost write** was acknowledged, and is missing from the last read of its set or list. The [checkers](docs/jepsen.md#checkers) \

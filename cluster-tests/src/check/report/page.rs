@@ -49,7 +49,7 @@ fn header(run: &ReportData, summary: &RunSummary) -> String {
     let (class, verdict) = match summary.judgement {
         Judgement::None => ("soft", "Not judged."),
         Judgement::Passed if summary.left_out.is_empty() => {
-            ("good", "Passed: every promise was kept.")
+            ("good", "Passed: each checked promise was kept.")
         }
         Judgement::Passed => ("good", "Passed, but a part of the test was left out."),
         Judgement::Broken => ("bad", "Failed: a promise was broken."),
