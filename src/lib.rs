@@ -121,6 +121,8 @@ mod manual {
     struct Rust;
     #[doc = include_str!("../docs/embed/pubsub.md")]
     struct Pubsub;
+    #[doc = include_str!("../docs/embed/bound-state.md")]
+    struct BoundState;
     #[doc = include_str!("../docs/rooms/rust.md")]
     struct RustRooms;
     #[doc = include_str!("../docs/testing/your-game.md")]
