@@ -155,6 +155,7 @@ impl Node {
         let mut next_seed = || draw_seed(&mut rng);
         let new_id = NodeId::from_random(u64::from_le_bytes(first_eight(next_seed())));
         let store = open_store(disk, new_id).await?;
+        check_restore(&config, &store)?;
         let credentials = config.credentials(next_seed())?;
         let setup = StoreSetup::new(&config, &credentials, machine.as_deref(), &clock)?;
         setup.refuse_preview().await?;
@@ -422,6 +423,20 @@ fn lock_node(
         }
         result => result,
     }
+}
+
+/// Refuses a restore into a data folder that has a log.
+///
+/// This must happen before consensus starts. The node could otherwise resume its old cluster and
+/// become ready, which looks like a successful restore.
+fn check_restore(config: &Config, store: &Store) -> Result<(), StartError> {
+    if config.node.restore.is_none() || store.log.last_id().is_none() {
+        return Ok(());
+    }
+    let what = "nothing was restored, because this node's data folder already holds a cluster. \
+        To keep that state, start without the backup. To replace it, stop all nodes and move \
+        their data folders aside";
+    Err(quorate_cluster::Error::Fatal(what.to_owned()).into())
 }
 
 async fn read_backup(config: &Config, setup: &StoreSetup) -> Result<Option<Backup>, StartError> {

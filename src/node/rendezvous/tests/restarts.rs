@@ -52,6 +52,10 @@ impl Fleet {
     }
 
     pub(super) async fn start(&mut self, machine: u8) -> Node {
+        self.try_start(machine).await.unwrap()
+    }
+
+    async fn try_start(&mut self, machine: u8) -> Result<Node, Error> {
         let mut config = Config::default();
         let name = format!("machine-{machine}");
         (config.node.listen, config.node.host) = (address(machine), Some(name.clone()));
@@ -75,7 +79,7 @@ impl Fleet {
             disk: disk.clone().map(|it| Arc::new(it) as _),
             witness: None,
         };
-        assemble_in_fleet(&self.root.path().join(name), &self.url, config, parts).await.unwrap()
+        assemble_in_fleet(&self.root.path().join(name), &self.url, config, parts).await
     }
 
     async fn stop(&self, node: &Node) {
@@ -214,6 +218,22 @@ async fn a_restored_backup_replaces_the_copies_of_a_stopped_fleet_only() {
     assert!(
         timeout(TEST_TIMEOUT, refused.stopped()).await.unwrap().contains("the fleet is running")
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_into_a_used_data_folder_is_refused_and_changes_nothing() {
+    let mut fleet = Fleet::new(SEEDS);
+    fleet.disks = vec![Some(SimDisk::new()), Some(SimDisk::new())];
+    let backup = fleet.run_and_stop().await;
+    for machine in [0, 1] {
+        fleet.restore = Some(backup.clone());
+        let error = fleet.try_start(machine).await.unwrap_err();
+        assert!(error.to_string().contains("nothing was restored"), "{error}");
+    }
+    let first = fleet.start(0).await;
+    let last = fleet.start(1).await;
+    until_serving(&[&first, &last]).await;
+    assert_eq!(present_keys(&first).await, [true; 3]);
 }
 
 #[tokio::test(start_paused = true)]
