@@ -325,7 +325,10 @@ async function drain(match, onBeforeShutdown) {
   if (onBeforeShutdown) await until(() => !isHere(), lifecycle.deadline - performance.now(), RETRY_MS);
   if (isHere() && !attempts.isMisfit && !(hasStayed && onBeforeShutdown)) await leaveBehind(match);
   if (isHere())
-    await match.end(SERVER_SHUTDOWN, "it could not move before its process ends. 'drainSeconds' gives it more time");
+    await match.end(
+      SERVER_SHUTDOWN,
+      "it could not move before its process ends. A longer grace period on your host gives it more time; see 'drainSeconds'",
+    );
 }
 
 module.exports = { drain };
