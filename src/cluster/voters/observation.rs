@@ -1,7 +1,7 @@
 //! Gathers what the leader knows about each node, from Raft metrics, sessions and its own timers,
 //! as the input for choosing the voters.
 //!
-//! Invariant: a node that has never replied to this leader counts as silent.
+//! Invariant: a voter that has never replied to this leader counts as silent.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -86,8 +86,10 @@ fn build_view(
         // Only Raft acks count for a voter. For other nodes, a session renewal counts too.
         let is_learner = learners.contains(id);
         let is_voter = membership.get_node(id).is_some() && !is_learner;
-        let renewed = node.session.filter(|_| !is_voter);
-        let renewed = renewed.and_then(|session| shared.requests.session_clocks.idle_time(session));
+        // A new leader may plan before it has started the sessions' clocks. If it took the spares
+        // for silent until then, it would shrink the voter set instead of replacing a leaver.
+        let idle_time = |it| shared.requests.session_clocks.idle_time(it).unwrap_or(leading_for);
+        let renewed = node.session.filter(|_| !is_voter).map(idle_time);
         node.silence = silence_of(*id, metrics, renewed, leading_for);
         let matched = metrics.replication.as_ref().and_then(|all| *all.get(id)?);
         let last = metrics.last_log_index.unwrap_or(0);
