@@ -81,6 +81,8 @@ struct Search<'a> {
     misses: usize,
     /// The address whose advice this node follows, and how often it was asked in a row.
     guide: Option<(SocketAddr, usize)>,
+    /// The address that the reported problem names as the one that makes this node wait.
+    awaited: Option<SocketAddr>,
     /// The start of the current period without advice. May be in the future.
     quiet_since: Instant,
     next_round: Instant,
@@ -100,6 +102,7 @@ async fn search(fleet: &Fleet) {
         in_flight: OrdSet::new(),
         misses: 0,
         guide: gateway.map(|it| (it.address, 0)),
+        awaited: None,
         quiet_since: now,
         next_round: now,
     };
@@ -130,7 +133,9 @@ impl Search<'_> {
         let is_busy = outcome == DialOutcome::Busy && age < stretched(fleet, BUSY_PERIOD);
         // A seed that has just started will soon have advice, and asking it again costs no handshake.
         let is_early = outcome.has_answered() && age < stretched(fleet, START_PERIOD);
-        let pause = match record_answer(fleet, address, outcome, directions) {
+        let advice = record_answer(fleet, address, outcome, directions);
+        self.report_wait(address, advice);
+        let pause = match advice {
             Advice::Attach => ATTACH_INTERVAL,
             Advice::Wait | Advice::Follow => WAIT_INTERVAL,
             Advice::None if is_busy => timeouts::RETRY_INTERVAL * 2,
@@ -143,6 +148,22 @@ impl Search<'_> {
         self.next_round = Instant::now() + stretched(fleet, pause);
         self.quiet_since = self.next_round + stretched(fleet, ADVICE_TTL);
         self.guide = self.guide.filter(|(guide, _)| *guide == address).or(Some((address, 0)));
+    }
+
+    /// Reports that a new node has long been told to wait. Only the nodes in gossip know the cause,
+    /// so the report names one of them, until that one gives other advice or none.
+    fn report_wait(&mut self, address: SocketAddr, advice: Advice) {
+        let waits = advice == Advice::Wait && self.fleet.life.is_before_ready();
+        let is_overdue = self.started.elapsed() >= timeouts::SILENCE_TIMEOUT;
+        let mut problem = self.fleet.problems.bootstrap.lock();
+        if waits && is_overdue && problem.is_none() {
+            self.awaited = Some(address);
+            *problem = Some(format!(
+                "this node waits for a cluster with a leader. The log of the node at {address} says why there is none, and whether to run `quorate recover`"
+            ));
+        } else if !waits && self.awaited.take_if(|it| *it == address).is_some() {
+            *problem = None;
+        }
     }
 
     /// Returns the addresses to ask now, and joins gossip if nobody has advice.

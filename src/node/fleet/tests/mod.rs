@@ -314,6 +314,22 @@ async fn any_survivor_of_a_large_fleet_continues_with_the_state_if_configured() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_light_node_names_the_node_that_makes_it_wait() {
+    let mut world = World::new(&[1, 2, 3]);
+    let nodes = world.fleet(&[1, 2, 3]).await;
+    world.kill(&nodes[0]).await;
+    world.kill(&nodes[1]).await;
+    world.copy = CopyMode::Never;
+    let light = world.start((4, 0)).await;
+    let names_survivor = |it: &String| it.contains("10.0.0.3:") && it.contains("quorate recover");
+    let is_reported = || light.status().problems.iter().any(names_survivor);
+    wait_until("the survivor is named", is_reported).await;
+    nodes[2].recover().await.unwrap();
+    wait_until("it has joined", || light.status().node.state == State::Ready).await;
+    wait_until("the report has ended", || !is_reported()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn survivors_wait_until_returning_machines_prove_the_deaths() {
     let mut world = World::new(&[1, 2, 3]);
     let nodes = world.fleet(&[1, 2, 3]).await;
