@@ -74,7 +74,8 @@ impl MajorityLoss {
 
     pub(super) fn clear_halt(&mut self) {
         if self.halted.take().is_some_and(|halted| halted.is_logged) {
-            tracing::info!("there is a leader again");
+            // At the level of the halt, so that a log of warnings does not end with the halt.
+            tracing::warn!("no longer halted: there is a leader again");
         }
         (self.lost_at, self.has_promised) = (None, false);
         self.is_left_to_slow_path = false;
