@@ -139,7 +139,7 @@ impl Consensus {
             if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
                 let address = leader.address;
                 return Err(Error::Fatal(format!(
-                    "the fleet is running, with its leader at {address}; stop it before you restore a backup"
+                    "the fleet is running, with its leader at {address}; nothing was restored. To join it, start without the backup. To replace its state, stop all nodes and move their data folders aside, if they have any"
                 )));
             }
             // A restored cluster replaces only older ones, so it must be dated after all of them.
