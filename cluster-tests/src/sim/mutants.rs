@@ -238,7 +238,7 @@ fn share_builds(sources: &Path, copy: &Path) -> Outcome {
         }
         std::fs::create_dir_all(&to)?;
         let mut cp = Command::new("cp");
-        cp.arg("-a").args([".fingerprint", "build", "deps"].map(|it| from.join(it))).arg(&to);
+        cp.arg("-a").arg(from.join("build")).arg(&to);
         ensure(cp.status()?.success(), || format!("cannot copy {}", from.display()))?;
         for root in ["src/base/lib.rs", "cluster-tests/src/lib.rs"] {
             // Writing the file makes it newer than the build.

@@ -26,8 +26,9 @@ pub fn binary() -> Outcome<PathBuf> {
         return Ok(PathBuf::from(path));
     }
     let current_exe = std::env::current_exe()?;
-    // target/<profile>/cluster-tests or target/<profile>/deps/<test>-<hash>
-    let folder = current_exe.ancestors().skip(1).find(|path| !path.ends_with("deps"));
+    // target/<profile>/cluster-tests or target/<profile>/build/<package>/<hash>/out/<test>
+    let is_test = current_exe.parent().is_some_and(|folder| folder.ends_with("out"));
+    let folder = current_exe.ancestors().nth(if is_test { 5 } else { 1 });
     let folder = folder.ok_or_else(|| Failure::new("the test program lies in no folder"))?;
     let program = folder.join("quorate").with_extension(std::env::consts::EXE_EXTENSION);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
