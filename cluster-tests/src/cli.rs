@@ -128,7 +128,6 @@ fn expand_alias(mut words: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Parses the command line and runs the verb.
-#[must_use]
 pub fn main() -> ExitCode {
     run(Verb::parse_from(expand_alias(std::env::args_os().collect()))).unwrap_or_else(|failure| {
         eprintln!("cluster-tests: {failure}");

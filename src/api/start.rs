@@ -109,7 +109,6 @@ impl Discovery {
     ///
     /// A fleet node needs DNS to find its own address. While it waits, the HTTP port answers health
     /// checks, and `cancel` ends the start with [`rendezvous::Error::Stopped`].
-    #[must_use]
     pub fn start<'a>(
         self,
         config: Config,

@@ -3,7 +3,6 @@
 //! If the node stops on its own, the program fails. The first signal starts a clean leave, and a
 //! second signal exits immediately.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 use std::{fmt, io};
@@ -56,8 +55,8 @@ pub(crate) fn run(
     })
 }
 
-async fn reload(node: &Node, hangups: Option<Hangups>) -> Infallible {
-    let Some(mut hangups) = hangups else { return std::future::pending().await };
+async fn reload(node: &Node, hangups: Option<Hangups>) -> ! {
+    let Some(mut hangups) = hangups else { std::future::pending().await };
     let reload = || {
         if let Err(error) = node.reload_certificates() {
             tracing::error!(%error, "the certificate files cannot be used; keeping the previous certificate");

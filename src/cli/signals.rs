@@ -1,6 +1,5 @@
 //! The signals that end the program or reload its certificates, on Unix and on Windows.
 
-use std::convert::Infallible;
 use std::io;
 
 use quorate::start::Signals;
@@ -28,7 +27,7 @@ impl Hangups {
     }
 
     #[cfg_attr(windows, expect(unused_variables, reason = "no signal arrives"))]
-    pub(crate) async fn for_each(&mut self, action: impl Fn()) -> Infallible {
+    pub(crate) async fn for_each(&mut self, action: impl Fn()) -> ! {
         #[cfg(unix)]
         while self.signal.recv().await.is_some() {
             action();

@@ -84,7 +84,6 @@ pub fn failed(name: &str, outcome: Outcome) -> usize {
 }
 
 /// Returns the exit code for a number of failures.
-#[must_use]
 pub fn exit_code(failures: usize) -> ExitCode {
     if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

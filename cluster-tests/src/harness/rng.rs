@@ -39,8 +39,8 @@ impl Rng {
     /// Draws 32 bytes.
     pub fn bytes(&mut self) -> [u8; 32] {
         let mut bytes = [0; 32];
-        for chunk in bytes.chunks_exact_mut(8) {
-            chunk.copy_from_slice(&self.next().to_le_bytes());
+        for chunk in bytes.as_chunks_mut().0 {
+            *chunk = self.next().to_le_bytes();
         }
         bytes
     }

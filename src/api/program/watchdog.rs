@@ -2,7 +2,6 @@
 //!
 //! Invariant: time is counted in checks, so a debugger or a suspended machine causes no finding.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -17,12 +16,7 @@ const WARNING_CHECKS: u32 = 5;
 const FAILURE_CHECKS: u32 = 45;
 
 /// Fails `node` if the `program` hangs, and either another node or a restart can take over.
-pub(super) async fn run(
-    node: &Node,
-    threads: &Threads,
-    program: &Handle,
-    is_restarted: bool,
-) -> Infallible {
+pub(super) async fn run(node: &Node, threads: &Threads, program: &Handle, is_restarted: bool) -> ! {
     let mut misses = 0;
     loop {
         let since = Instant::now();

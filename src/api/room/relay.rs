@@ -3,7 +3,6 @@
 //!
 //! It takes no part in the messages, which `channel.rs` handles.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,7 +147,7 @@ impl Relay {
 
     /// Connects to one owner after the other, until the seat ends. The steps are boxed, so that they
     /// take no memory during play.
-    async fn visit_owners(&mut self) -> Result<Infallible, Ending> {
+    async fn visit_owners(&mut self) -> Result<!, Ending> {
         let mut hint = None;
         let mut delay = RETRY_MIN;
         let mut inspected_at = Instant::now();

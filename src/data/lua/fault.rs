@@ -73,7 +73,7 @@ pub(super) fn location(lua: &Lua) -> Option<(String, String, usize)> {
             let name = source.source?.into_owned();
             let short = source.short_src?.into_owned();
             let is_script = source.what != "C" && name != PRELUDE && name != NO_LOCATION;
-            Some((name, short, debug.current_line()?)).filter(|_| is_script)
+            is_script.then_some((name, short, debug.current_line()?))
         });
         if let Some(location) = frame? {
             return Some(location);

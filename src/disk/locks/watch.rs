@@ -104,7 +104,7 @@ mod imp {
     use std::path::Path;
 
     #[derive(Debug)]
-    pub(super) struct Events(std::convert::Infallible);
+    pub(super) struct Events(!);
 
     impl Events {
         pub(super) fn of(_folder: &Path) -> io::Result<Self> {

@@ -14,7 +14,6 @@
 //! implemented once. The price is that such a fleet has one node for each machine, that each packet
 //! takes at least 1 ms, and that the URL needs an internal option, `test_machine`.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
@@ -49,8 +48,7 @@ impl RelayPort {
 
 /// Relays between `ports` until a socket fails.
 pub async fn run(network: MemoryNetwork, ports: Vec<RelayPort>) -> Option<io::Error> {
-    let mut loops: FuturesUnordered<BoxFuture<'_, io::Result<Infallible>>> =
-        FuturesUnordered::new();
+    let mut loops: FuturesUnordered<BoxFuture<'_, io::Result<!>>> = FuturesUnordered::new();
     for port in &ports {
         loops.push(Box::pin(deliver(&network, &ports, port)));
         loops.push(Box::pin(receive(&network, &ports, port)));
@@ -59,11 +57,7 @@ pub async fn run(network: MemoryNetwork, ports: Vec<RelayPort>) -> Option<io::Er
 }
 
 /// Puts the packets for `to` on the memory network.
-async fn receive(
-    network: &MemoryNetwork,
-    ports: &[RelayPort],
-    to: &RelayPort,
-) -> io::Result<Infallible> {
+async fn receive(network: &MemoryNetwork, ports: &[RelayPort], to: &RelayPort) -> io::Result<!> {
     let mut buffer = vec![0; PACKET_MAX];
     loop {
         let (length, source) = match to.socket.recv_from(&mut buffer).await {
@@ -78,11 +72,7 @@ async fn receive(
 }
 
 /// Sends the packets that have crossed the memory network to the process of `to`.
-async fn deliver(
-    network: &MemoryNetwork,
-    ports: &[RelayPort],
-    to: &RelayPort,
-) -> io::Result<Infallible> {
+async fn deliver(network: &MemoryNetwork, ports: &[RelayPort], to: &RelayPort) -> io::Result<!> {
     let inbox = network.socket(to.public);
     let mut buffer = vec![0; PACKET_MAX];
     let mut meta = [RecvMeta::default()];

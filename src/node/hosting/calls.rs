@@ -90,7 +90,6 @@ impl Node {
     /// Reports that the game could serve at once. Returns when its port may open, because the node
     /// is ready and has had time to get its vote, or because it has ended.
     #[doc(hidden)]
-    #[must_use]
     pub fn finish_start(&self) -> BoxFuture<'_, ()> {
         self.0.start.finish(self.fleet())
     }

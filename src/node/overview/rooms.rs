@@ -208,8 +208,7 @@ pub(super) async fn set_aside(node: &Node) -> Vec<SetAside> {
     let mut replies = remote::read(node, &requests).await;
     let texts = replies.pop().map(hash_entries).unwrap_or_default();
     let mut rooms = Vec::new();
-    for pair in texts.chunks_exact(2).take(ROOMS_MAX) {
-        let [id, reason] = pair else { continue };
+    for [id, reason] in texts.as_chunks().0.iter().take(ROOMS_MAX) {
         let id = truncated(id, REASON_MAX);
         rooms.push(SetAside { id, reason: truncated(reason, REASON_MAX) });
     }
@@ -253,8 +252,7 @@ fn truncated(text: &[u8], max: usize) -> String {
 /// Returns the name of each node's release. `texts` alternates node ids and names.
 fn releases(texts: &[Bytes]) -> BTreeMap<String, String> {
     let mut releases = BTreeMap::new();
-    for pair in texts.chunks_exact(2).take(GROUPS_MAX) {
-        let [node, release] = pair else { continue };
+    for [node, release] in texts.as_chunks().0.iter().take(GROUPS_MAX) {
         releases.insert(truncated(node, RELEASE_MAX), truncated(release, RELEASE_MAX));
     }
     releases
@@ -264,8 +262,7 @@ fn releases(texts: &[Bytes]) -> BTreeMap<String, String> {
 fn obstacles(texts: &[Bytes]) -> Vec<Obstacle> {
     let short = |text: &[u8]| truncated(text, REASON_MAX);
     let mut groups: OrdMap<&Bytes, (u64, &Bytes)> = OrdMap::new();
-    for pair in texts.chunks_exact(2) {
-        let [id, reason] = pair else { continue };
+    for [id, reason] in texts.as_chunks().0 {
         let (rooms, _) = groups.entry(reason).or_insert((0, id));
         *rooms = rooms.saturating_add(1);
     }
@@ -295,8 +292,7 @@ fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Roo
     let mut unreadable = 0usize;
     let mut stuck = Vec::new();
     let mut matching: Vec<(Row<'_>, Cow<'_, str>)> = Vec::new();
-    for pair in texts.chunks_exact(2) {
-        let [id, text] = pair else { continue };
+    for [id, text] in texts.as_chunks().0 {
         if owners.is_gone(id) {
             continue;
         }

@@ -119,7 +119,7 @@ impl CopyState {
     /// Returns a guard, unless this node is light or about to be.
     pub fn hold(&self) -> Option<CopyGuard> {
         let add = |count| (count & BLOCKED == 0).then(|| count + 1);
-        self.holds.count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).ok()?;
+        self.holds.count.try_update(Ordering::SeqCst, Ordering::SeqCst, add).ok()?;
         Some(CopyGuard { holds: Arc::clone(&self.holds), wish: None })
     }
 

@@ -290,7 +290,8 @@ impl Replica {
     /// A node without entries can change its formation without restarting its engine. Without the
     /// guard, a vote or snapshot of the old formation could end up in the new one.
     pub async fn hold_formation(&self, formation: FormationId) -> Option<RwLockReadGuard<'_, ()>> {
-        Some(self.formation_lock.read().await).filter(|_| self.links.is_formation(formation))
+        let guard = self.formation_lock.read().await;
+        self.links.is_formation(formation).then_some(guard)
     }
 
     /// Locks the formation so that it can change without an engine restart.

@@ -52,7 +52,6 @@ impl Handler {
     }
 
     /// Handles a `GET`. `path` includes the query and is relative to the mount point, which is `/`.
-    #[must_use]
     pub fn get(&self, path: &str) -> BoxFuture<'static, Answer> {
         let mut routes = self.0.clone();
         let request = Request::get(path).body(Body::empty());

@@ -223,7 +223,6 @@ impl Server {
 
     /// Like [`Self::bind`], with an optional bridge that `/follow` reports on and controls.
     // Not an `async fn`, so that the server is compiled once rather than in each dependent crate.
-    #[must_use]
     pub fn bind_with(
         node: Node,
         bridge: Option<Bridge>,
@@ -233,7 +232,6 @@ impl Server {
     }
 
     /// Like [`Self::bind_with`], with TLS settings.
-    #[must_use]
     pub fn bind_with_access(
         node: Node,
         bridge: Option<Bridge>,

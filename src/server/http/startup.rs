@@ -1,6 +1,5 @@
 //! Answers health checks during startup, so that a supervisor does not kill a slow-starting node.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Router;
@@ -23,9 +22,9 @@ pub fn answer(path: &str) -> (u16, &'static str) {
 }
 
 /// Serves the port until dropped. Ignores errors, which the real server reports later.
-pub(crate) async fn serve(config: Option<&Config>, access: &Access) -> Infallible {
+pub(crate) async fn serve(config: Option<&Config>, access: &Access) -> ! {
     let Some(config) = config.filter(|it| it.enabled && it.listen.port() != 0) else {
-        return std::future::pending().await;
+        std::future::pending().await
     };
     let routes = Router::new().fallback(async |uri: Uri| {
         let (status, body) = answer(uri.path());

@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::convert::Infallible;
 use std::hash::BuildHasher;
 use std::io;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ type FlushRequests = mpsc::Receiver<oneshot::Sender<()>>;
 #[derive(Debug)]
 pub(super) struct MessageRelay {
     flushes: mpsc::Sender<oneshot::Sender<()>>,
-    _tasks: JoinSet<Infallible>,
+    _tasks: JoinSet<!>,
 }
 
 impl MessageRelay {
@@ -89,7 +88,7 @@ impl Echoes {
     }
 }
 
-async fn run(shared: Arc<Shared>, mut flushes: FlushRequests) -> Infallible {
+async fn run(shared: Arc<Shared>, mut flushes: FlushRequests) -> ! {
     let mut is_reported = false;
     loop {
         let relay = async {
@@ -125,11 +124,7 @@ struct Forwarder<'a> {
 }
 
 impl Forwarder<'_> {
-    async fn forward_in(
-        &self,
-        mut link: Link,
-        flushes: &mut FlushRequests,
-    ) -> Result<Infallible, Error> {
+    async fn forward_in(&self, mut link: Link, flushes: &mut FlushRequests) -> Result<!, Error> {
         let mut flush = None;
         loop {
             let push = tokio::select! {
@@ -173,11 +168,7 @@ impl Forwarder<'_> {
         Ok(())
     }
 
-    async fn forward_out(
-        &self,
-        subscriber: &Subscriber,
-        mut link: Link,
-    ) -> Result<Infallible, Error> {
+    async fn forward_out(&self, subscriber: &Subscriber, mut link: Link) -> Result<!, Error> {
         loop {
             let mut deliveries = vec![subscriber.receive().await.map_err(io::Error::other)?];
             subscriber

@@ -4,7 +4,6 @@
 //! bridge's new state (the *mark*). Invariant: if the mark has an offset, the cluster holds all of
 //! Redis' data as of that offset, except for keys counted as refused.
 
-use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ pub(super) async fn follow(shared: &Shared, steps: &Mutex<StepWriter>) -> Error 
     }
 }
 
-async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<Infallible, Error> {
+async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<!, Error> {
     let mut link = shared.connect().await?;
     link.request(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
     // Valkey 9 sends expiring fields only if the replica reports version 9. Redis rejects the
@@ -131,7 +130,7 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    async fn run(mut self, mut link: Link) -> Result<Infallible, Error> {
+    async fn run(mut self, mut link: Link) -> Result<!, Error> {
         let bulk_max = COMMAND_MAX;
         let arguments_max = COMMAND_MAX;
         let request_max = COMMAND_MAX;

@@ -13,7 +13,6 @@
 //!    └─────────────────── demote ───────────────────┘
 //! ```
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +71,7 @@ pub(super) async fn run(
     shared: Arc<Shared>,
     paused: PauseGuard,
     mut orders: Orders,
-) -> Result<Infallible, Error> {
+) -> Result<!, Error> {
     let Some(_copy) = take_copy(&shared).await else {
         paused.open_to_redis();
         return Err(Error::NoCopy);

@@ -5,7 +5,6 @@
 //! they receive. Invariant: the n-th connection subscribes to each channel with at least n
 //! subscribers in the cluster.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LINKS_MAX: u64 = 256;
 
 /// Keeps Redis' subscriber counts in sync with the cluster's.
-pub(super) async fn mirror(shared: Arc<Shared>) -> Infallible {
+pub(super) async fn mirror(shared: Arc<Shared>) -> ! {
     let mut links = Vec::new();
     loop {
         let start = Instant::now();

@@ -45,7 +45,7 @@ impl Binder {
             run.bindings = self.patterns.all().map(bound).collect::<Result<_, Error>>()?;
         }
         let to = match bind_to {
-            Some(to) => Some(to).filter(|_| command.is_write()),
+            Some(to) => command.is_write().then_some(to),
             None => self.patterns.to(&command),
         };
         let binding = to.map_or(Ok(Binding::None), |to| self.bind(to))?;

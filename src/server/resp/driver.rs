@@ -146,7 +146,7 @@ impl Driver {
         (reason, wire)
     }
 
-    async fn serve(&mut self) -> Result<std::convert::Infallible, CloseReason> {
+    async fn serve(&mut self) -> Result<!, CloseReason> {
         loop {
             match self.connection.tracking.as_ref().map(|it| it.inbox()) {
                 Some(inbox) => Box::pin(self.process_tracked(inbox)).await?,

@@ -177,7 +177,6 @@ impl Server {
 
     /// Like [`Self::bind`], with a bridge that sends key commands to Redis while Redis is primary.
     // Not an `async fn`, so that the server is compiled once rather than in each dependent crate.
-    #[must_use]
     pub fn bind_with(
         node: Node,
         bridge: Option<Bridge>,
@@ -187,7 +186,6 @@ impl Server {
     }
 
     /// Like [`Self::bind_with`], with TLS, a host name or a unix socket.
-    #[must_use]
     pub fn bind_with_access(
         node: Node,
         bridge: Option<Bridge>,

@@ -89,6 +89,7 @@ impl Driver {
         let reply = self.pump_until(Box::pin(proxy.wait(&command, stop))).await;
         self.connection.proxy = Some(proxy);
         self.connection.handle.end_wait();
-        Ok(Some(reply?).filter(|_| !is_recalled.load(Ordering::Relaxed)))
+        let reply = reply?;
+        Ok((!is_recalled.load(Ordering::Relaxed)).then_some(reply))
     }
 }

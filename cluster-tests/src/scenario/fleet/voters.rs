@@ -2,7 +2,6 @@
 //!
 //! Time without a leader that reports the voters counts as a shortage.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -20,7 +19,7 @@ pub(super) struct VoterShortage {
 
 impl VoterShortage {
     /// Polls the nodes five times per second, forever.
-    pub(super) async fn watch(&mut self, endpoints: &watch::Receiver<Vec<Endpoint>>) -> Infallible {
+    pub(super) async fn watch(&mut self, endpoints: &watch::Receiver<Vec<Endpoint>>) -> ! {
         loop {
             let live = endpoints.borrow().clone();
             let voters = fetch_view(&live).await.voters(&live);

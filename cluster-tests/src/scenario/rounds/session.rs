@@ -71,7 +71,7 @@ async fn run_session(shared: &Shared, shape: Shape, key: &str, rng: &mut Rng) ->
     let endpoints = shared.endpoints.borrow().clone();
     let to = pick_other(&endpoints, None, rng).ok_or_else(|| Failure::new("no node"))?;
     // Now and then, both clients use the same node.
-    let avoided = Some(to.slot).filter(|_| rng.below(8) > 0);
+    let avoided = (rng.below(8) > 0).then_some(to.slot);
     let from = pick_other(&endpoints, avoided, rng).ok_or_else(|| Failure::new("no node"))?;
     let journal = &shared.checker.journal;
     let publisher =

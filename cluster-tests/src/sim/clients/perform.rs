@@ -217,10 +217,11 @@ pub fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
             let numbers: Option<Vec<u64>> =
                 items.iter().map(|item| value(item).flatten()).collect();
             let numbers = numbers?;
-            let pairs = numbers.chunks_exact(2).map(|pair| match pair {
-                [field, value] => Some((u32::try_from(*field).ok()?, *value)),
-                _ => None,
-            });
+            let pairs = numbers
+                .as_chunks()
+                .0
+                .iter()
+                .map(|[field, value]| Some((u32::try_from(*field).ok()?, *value)));
             let mut pairs = pairs.collect::<Option<Vec<_>>>()?;
             pairs.sort_unstable();
             Answer::Pairs(pairs)

@@ -111,7 +111,7 @@ impl Piece {
 /// Compares whole blocks first, because most of a state is usually unchanged.
 fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
     const BLOCK: usize = 32;
-    let blocks = one.chunks_exact(BLOCK).zip(other.chunks_exact(BLOCK));
+    let blocks = one.as_chunks::<BLOCK>().0.iter().zip(other.as_chunks::<BLOCK>().0);
     let len = blocks.take_while(|(one, other)| one == other).count() * BLOCK;
     len + common_len(one[len..].iter(), other[len..].iter())
 }

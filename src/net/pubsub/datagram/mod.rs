@@ -199,7 +199,7 @@ impl State {
     /// Delivers a datagram. Returns its message if a gateway must pass it on.
     fn receive_unreliable(&mut self, datagram: Datagram) -> Option<(Targets, UnreliableMessage)> {
         let Datagram { remote, class, body } = datagram;
-        let message = Some(body).filter(|_| class == Class::Publish).and_then(wire::decode);
+        let message = (class == Class::Publish).then_some(body).and_then(wire::decode);
         let Some(message) = message else {
             self.peer_streams.get_mut(&remote.id)?.tracker.counts.malformed += 1;
             return None;

@@ -128,7 +128,7 @@ async fn endless_flood_does_not_starve_streams() {
     network.set_default(Link { delay, loss: 0.02, ..Link::default() });
     let flooder = one.clone();
     let flood = tokio::spawn(async move {
-        for number in 0.. {
+        for number in 0..=u32::MAX {
             // Keep flooding even if a datagram is refused.
             let _sent = flooder.datagram(&PEER_TWO, Class::Publish, body(number, 30));
             if number % 500 == 0 {

@@ -37,7 +37,6 @@
 
 mod cleanup;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
@@ -276,7 +275,7 @@ impl Journal {
         });
     }
 
-    async fn update_loop(&self, node: &Node) -> Infallible {
+    async fn update_loop(&self, node: &Node) -> ! {
         loop {
             self.update(node).await;
             if self.inner.lock().error().is_some() {
@@ -288,7 +287,7 @@ impl Journal {
         }
     }
 
-    async fn cleanup_loop(&self, node: &Node) -> Infallible {
+    async fn cleanup_loop(&self, node: &Node) -> ! {
         let mut ticks = interval_at(Instant::now() + CLEANUP_INTERVAL, CLEANUP_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
