@@ -313,7 +313,7 @@ export interface MovableOptions<Room = any> {
    *
    * A save blocks the event loop while it reads the room, so a longer interval makes these pauses rarer, but not
    * shorter. Many objects of one class with the same fields, such as the entities of a collection, are the cheapest to
-   * save. That is fastest on the main thread of Node.js 20, 22, 24 and 26, and takes up to twice as long elsewhere.
+   * save. That is fastest on the main thread of Node.js 26, and takes up to twice as long elsewhere.
    *
    * If a room's saves keep taking longer than one frame at 60 Hz, the warning `QUORATE_SLOW_SAVE` names the main cause:
    *
@@ -756,8 +756,8 @@ export interface MovableHooks<Cached = any> {
  *
  * - The server runs on Bun, or quorate is inside its bundle. quorate reads closures through `node:inspector`, without
  *   opening a port, and cannot do that there. Use `MovableHooks`. Rooms do not move between Bun and Node.js.
- * - Node.js runs with `--permission`. Add `--allow-inspector`, which Node.js 22 lacks. The package also needs
- *   `--allow-addons` and `--allow-worker`.
+ * - Node.js runs with `--permission`. Add `--allow-inspector`. The package also needs `--allow-addons` and
+ *   `--allow-worker`.
  * - `@colyseus/schema` is older than your Colyseus asks for, which is 4 for 0.17, and 5 for 0.18. quorate also uses
  *   private fields of Colyseus, so `movable` and `attach` refuse a version that they do not know, and an unknown major
  *   version of the schema package.
@@ -805,8 +805,8 @@ export interface MovableHooks<Cached = any> {
  * `Number(setInterval(…))` still clears its timer after a move. That number has 53 bits, so do not truncate it, and do
  * not pass it to a `clearInterval` that was stored before `attach` ran.
  *
- * Node.js 20 lacks the global `WebSocket`, which Colyseus 0.18 reads in each reconnection. `attach` then defines it as
- * the class of the package `ws`.
+ * Colyseus 0.18 reads the global `WebSocket` in each reconnection. If a flag of Node.js has removed it, `attach` defines
+ * it as the class of the package `ws`.
  */
 export declare function movable<Game extends new (...args: any[]) => object>(
   Game: Game,

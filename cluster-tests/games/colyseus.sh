@@ -97,8 +97,7 @@ for word in "${words[@]}"; do
     crashes | reliable-cost)
       wrapper=("$here/rig/network" enter)
       [[ $word == crashes ]] || word=$benches/play/$word
-      # The WebSocket of Node.js 22 does not report a refused connection as browsers do, so the client would stop retrying.
-      NODE_OPTIONS=--no-experimental-websocket run "$newest" $((300 + 200 * rounds)) "$word.mjs" "$rounds" "$@"
+      run "$newest" $((300 + 200 * rounds)) "$word.mjs" "$rounds" "$@"
       ;;
     matchmaking) run "$newest" 7200 $benches/matchmaking/matchmaking.mjs --rounds "$rounds" "$@" ;;
     saving) run "$newest" 200 saving.mjs ;;

@@ -34,10 +34,7 @@ mirror_colyseus 0.18 cluster-tests/hosting docs/fleet src/api/room/client.js
 cd cluster-tests/hosting || exit 1
 export NODE_COMPILE_CACHE=$target/hosts/compiled
 
-# The WebSocket of Node.js 22 does not report a refused connection as browsers do, so Colyseus' client would stop retrying.
-node=(node --no-experimental-websocket)
 if [[ $language == rust ]]; then
-  node=(node)
   example=$root/examples/four-in-a-row
   if [[ ! ${FOUR_IN_A_ROW:-} ]]; then
     cp "$root/Cargo.lock" "$example/" &&
@@ -50,7 +47,7 @@ fi
 play() { # play HOST INSTANCES
   local folder=$target/hosts/$1-$2 code
   rm -rf "$folder" && mkdir -p "$folder" || return
-  "$here/rig/network" enter "${node[@]}" hosts/run.mjs "$1" "$folder" "$2" "$deploys" "$overlap" "$store" "$megabytes" "$language" >"$folder/result" 2>&1
+  "$here/rig/network" enter node hosts/run.mjs "$1" "$folder" "$2" "$deploys" "$overlap" "$store" "$megabytes" "$language" >"$folder/result" 2>&1
   code=$?
   printf '== %s --instances %s\n%s\n' "$1" "$2" "$(<"$folder/result")"
   ((code == 0)) && touch "$folder/passed"

@@ -10,11 +10,10 @@ unset NAPI_RS_NATIVE_LIBRARY_PATH
 QUORATE_TEST_TARBALL=$(echo "$root"/bindings/node/npm/quorate-[0-9]*.tgz)
 export QUORATE_TEST_TARBALL
 
-node=$(command -v node)
 mirror package cluster-tests/walkthroughs/package/packages.json
 unpack_tarballs "$QUORATE_TEST_TARBALL"
 cp -r "$here"/walkthroughs/package/template/* . || exit 1
 for check in "$@"; do
-  if timeout 600 "$node" --test-reporter=spec "$here/walkthroughs/package/$check.test.mjs"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi
+  if timeout 600 node --test-reporter=spec "$here/walkthroughs/package/$check.test.mjs"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi
 done
 conclude

@@ -3,8 +3,8 @@
 
 /**
  * The package reports problems with `process.emitWarning`. Each warning has the name `QuorateWarning`, and one of these
- * codes. Its text may change between releases, but its code does not. From Node.js 20.11 on,
- * `node --disable-warning=CODE` hides the warnings of one code.
+ * codes. Its text may change between releases, but its code does not. `node --disable-warning=CODE` hides the warnings
+ * of one code.
  *
  * `QUORATE_MODULE_COUNTER`, `QUORATE_NO_CALL_LOG`, `QUORATE_TURNS_NOT_HELD` and `QUORATE_WALL_CLOCK_STEP` are no longer
  * given, and will not get another meaning.

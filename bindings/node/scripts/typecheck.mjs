@@ -3,7 +3,7 @@
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import ts from "typescript";
+import { API, formatDiagnostics } from "typescript/sync";
 import { UNCHECKED } from "./unchecked.mjs";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
@@ -12,18 +12,20 @@ if (!existsSync(resolve(root, "examples/colyseus/node_modules/@colyseus/core")))
   process.exit(1);
 }
 
-const source = ts.readJsonConfigFile(resolve(root, "tsconfig.check.json"), ts.sys.readFile);
-const config = ts.parseJsonSourceFileConfigFileContent(source, ts.sys, root);
+using api = new API();
+const config = api.parseConfigFile(resolve(root, "tsconfig.check.json"));
 const unchecked = new Set(UNCHECKED.map((file) => resolve(root, file)));
 const files = [...config.fileNames, ...process.argv.slice(2)]
   .map((file) => resolve(file))
   .filter((file) => !unchecked.has(file));
+const program = api.createProgram(files, config.options);
 const errors = [
-  ...ts.getConfigFileParsingDiagnostics(config),
-  ...ts
-    .getPreEmitDiagnostics(ts.createProgram(files, config.options))
-    .filter(({ file }) => !file || files.includes(resolve(file.fileName))),
+  ...config.errors,
+  ...program.getProgramDiagnostics(),
+  ...program.getGlobalDiagnostics(),
+  ...program.getSyntacticDiagnostics(files),
+  ...program.getSemanticDiagnostics(files),
 ];
-process.stdout.write(ts.formatDiagnostics(errors, ts.createCompilerHost(config.options)));
+process.stdout.write(formatDiagnostics(errors, api));
 console.log(`${errors.length} type errors in ${files.length} files`);
 process.exitCode = errors.length > 0 ? 1 : 0;

@@ -61,8 +61,7 @@ test("no exotic value matches, and no trap runs", { skip }, () => {
   const opaque = [proxy, new Proxy({}, traps), new Proxy([], traps), 1, 0.5, null, undefined, "a", Symbol("a")];
   // This module's function `f` returns an empty struct.
   const code = Buffer.from("0061736d010000000107025f006000016e03020101070501016600000a07010500fb01000b", "hex");
-  if (parseInt(process.versions.node) >= 22)
-    opaque.push(new WebAssembly.Instance(new WebAssembly.Module(code)).exports.f());
+  opaque.push(new WebAssembly.Instance(new WebAssembly.Module(code)).exports.f());
   for (const value of opaque) assert.equal(Model.of(value), undefined);
   for (const value of [...opaque, () => {}, globalThis, process.env, Object("a"), new Uint8Array(1), new Map()])
     assert.ok(!Model.of({}).matches(value) && !Model.of(value)?.matches({}) && !isBareArray(value));

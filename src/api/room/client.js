@@ -1,4 +1,4 @@
-// The client of a room in Rust, for browsers and Node.js 22. `quorate::room::serve` is the other end.
+// The client of a room in Rust, for browsers and Node.js. `quorate::room::serve` is the other end.
 // Invariant: an input is kept until the room has saved it, and is sent again through the next socket.
 
 const RETRY_MS = 300;
@@ -101,7 +101,7 @@ export function connect(url, { onOutput, onJoin, onDrop, onError = console.error
       expectWithin(SILENCE_MAX_MS);
       receive(JSON.parse(event.data));
     };
-    // Node.js 22 reports a refused connection only as an error.
+    // Some runtimes report a refused connection only as an error.
     socket.onclose = socket.onerror = () => {
       if (isSending) for (const input of unsaved) input.breaks += 1;
       if (isOpen && !isJoined) joinBreaks += 1;

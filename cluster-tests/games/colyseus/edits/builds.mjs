@@ -1,6 +1,8 @@
 // Builds releases of the games as their authors would. A release is a folder with `server.mjs`, and a folder for each room type.
+import { execFile } from "node:child_process";
 import { mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { promisify } from "node:util";
 import * as esbuild from "esbuild";
 
 /** As in the project template of Colyseus. */
@@ -12,13 +14,12 @@ function write(path, text) {
 }
 
 async function tsc(folder, module) {
-  const { default: ts } = await import("typescript");
   // Checking would need the types of Colyseus, which take seconds to read.
-  const json = { ...OPTIONS, module, noCheck: true, noLib: true, types: [], rootDir: "src", outDir: "dist" };
-  const { options } = ts.convertCompilerOptionsFromJson(json, folder);
-  const sources = readdirSync(join(folder, "src"), { recursive: true }).filter((path) => path.endsWith(".ts"));
-  const roots = sources.map((path) => join(folder, "src", path));
-  ts.createProgram(roots, { ...options, noResolve: true }).emit();
+  const unchecked = { noCheck: true, noLib: true, noResolve: true, types: [] };
+  const compilerOptions = { ...OPTIONS, ...unchecked, module, rootDir: "src", outDir: "dist" };
+  const project = join(folder, "tsconfig.build.json");
+  write(project, JSON.stringify({ compilerOptions, include: ["src"] }));
+  await promisify(execFile)("tsc", ["--project", project]);
 }
 
 async function minifyEach(folder) {

@@ -24,10 +24,7 @@ export class Supervisor {
     writeFileSync(releaseFile, "1");
     // In this example, `quorate` is a symlink into the repository. `--preserve-symlinks` makes it load the example's
     // copy of Colyseus.
-    const flags = ["--preserve-symlinks"];
-    // Colyseus fails each reconnection without the global `WebSocket`, which Node.js 20 has only with this flag.
-    if (!("WebSocket" in globalThis)) flags.push("--experimental-websocket");
-    const command = [process.execPath, ...flags, GAME, "game-{machine}", "{port}", releaseFile];
+    const command = [process.execPath, "--preserve-symlinks", GAME, "game-{machine}", "{port}", releaseFile];
     const env = { NAPI_RS_NATIVE_LIBRARY_PATH: addon };
     const fleet = await Fleet.start(command, { machines: 3, env, verbose: Boolean(process.env.VERBOSE) });
     const supervisor = new Supervisor(fleet, releaseFile, bots);

@@ -5,7 +5,7 @@
 //                    its seats, listing, loop and serializer      save and restore them
 //                    a client's queue and socket                  keep a player through a reconnection
 //                    a server's transport, port and onReady       route sockets; see when it begins to listen
-//                    the global WebSocket, before Node.js 22      let Colyseus reconnect a client
+//                    the global WebSocket, if it is missing       let Colyseus reconnect a client
 // schema.cjs         ids, change trees and views                  restore a state under its old ids
 // patches.cjs        the encoding of patches                      send a returning client the difference
 // state-frames.cjs   the results of the encoder                   keep a frame intact while it waits in a socket
