@@ -362,4 +362,4 @@ class RoomData {
   }
 }
 
-module.exports = { ClusterDriver };
+exports.ClusterDriver = ClusterDriver;

@@ -11,4 +11,4 @@ class QuorateError extends Error {
   }
 }
 
-module.exports = { QuorateError };
+exports.QuorateError = QuorateError;

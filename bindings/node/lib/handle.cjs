@@ -305,4 +305,9 @@ class Handle {
   }
 }
 
-module.exports = { Handle, BACKGROUND, BUFFERS, BOUND, PATIENT, word };
+exports.Handle = Handle;
+exports.BACKGROUND = BACKGROUND;
+exports.BUFFERS = BUFFERS;
+exports.BOUND = BOUND;
+exports.PATIENT = PATIENT;
+exports.word = word;

@@ -45,4 +45,4 @@ class Handles {
   }
 }
 
-module.exports = { Handles };
+exports.Handles = Handles;

@@ -70,4 +70,4 @@ class Leaderboard {
   }
 }
 
-module.exports = { Leaderboard };
+exports.Leaderboard = Leaderboard;

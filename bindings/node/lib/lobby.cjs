@@ -217,4 +217,7 @@ class Lobby {
   }
 }
 
-module.exports = { Lobby, LOBBY, noteDriver, noteRemoval };
+exports.Lobby = Lobby;
+exports.LOBBY = LOBBY;
+exports.noteDriver = noteDriver;
+exports.noteRemoval = noteRemoval;

@@ -65,4 +65,4 @@ class Namespace {
   }
 }
 
-module.exports = { Namespace };
+exports.Namespace = Namespace;

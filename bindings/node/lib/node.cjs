@@ -380,4 +380,4 @@ class Node extends Commands {
   }
 }
 
-module.exports = { Node };
+exports.Node = Node;

@@ -368,4 +368,4 @@ class ClusterPresence extends Leaderboard {
   }
 }
 
-module.exports = { ClusterPresence };
+exports.ClusterPresence = ClusterPresence;

@@ -80,4 +80,6 @@ function warnOfWrite(error) {
     warn("QUORATE_LISTING_NOT_WRITTEN", `a listing or a count could not be written: ${error.message}`);
 }
 
-module.exports = { Bookkeeping, isOutage, warnOfWrite };
+exports.Bookkeeping = Bookkeeping;
+exports.isOutage = isOutage;
+exports.warnOfWrite = warnOfWrite;

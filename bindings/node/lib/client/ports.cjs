@@ -139,4 +139,4 @@ class Ports {
   }
 }
 
-module.exports = { Ports };
+exports.Ports = Ports;

@@ -470,4 +470,4 @@ class Fleet {
   }
 }
 
-module.exports = { Fleet };
+exports.Fleet = Fleet;

@@ -77,4 +77,4 @@ class Lifecycle {
   }
 }
 
-module.exports = { Lifecycle };
+exports.Lifecycle = Lifecycle;

@@ -162,4 +162,4 @@ class Machinery {
   }
 }
 
-module.exports = { Machinery };
+exports.Machinery = Machinery;

@@ -90,4 +90,4 @@ class Health {
   }
 }
 
-module.exports = { Health };
+exports.Health = Health;

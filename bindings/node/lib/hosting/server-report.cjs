@@ -156,4 +156,5 @@ class ServerReport {
   }
 }
 
-module.exports = { ServerReport, ServerState };
+exports.ServerReport = ServerReport;
+exports.ServerState = ServerState;

@@ -106,4 +106,4 @@ class Start {
   }
 }
 
-module.exports = { Start };
+exports.Start = Start;

@@ -83,4 +83,4 @@ class Aside {
   }
 }
 
-module.exports = { Aside };
+exports.Aside = Aside;

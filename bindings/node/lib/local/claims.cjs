@@ -76,4 +76,5 @@ class Claims {
   }
 }
 
-module.exports = { Claims, LOCAL };
+exports.Claims = Claims;
+exports.LOCAL = LOCAL;

@@ -276,4 +276,6 @@ class Keyspace {
   }
 }
 
-module.exports = { Keyspace, OK, refused };
+exports.Keyspace = Keyspace;
+exports.OK = OK;
+exports.refused = refused;

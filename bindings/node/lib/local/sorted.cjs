@@ -32,4 +32,4 @@ class Sorted {
   }
 }
 
-module.exports = { Sorted };
+exports.Sorted = Sorted;

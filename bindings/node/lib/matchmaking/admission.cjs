@@ -292,4 +292,4 @@ class Admission {
   }
 }
 
-module.exports = { Admission };
+exports.Admission = Admission;

@@ -441,4 +441,4 @@ function forgetLater(traffic, linkId) {
   setTimeout(() => traffic.deref()?.delete(linkId), KEEP_CLOSED_MS).unref();
 }
 
-module.exports = { Calls };
+exports.Calls = Calls;

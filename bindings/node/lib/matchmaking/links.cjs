@@ -182,4 +182,6 @@ class Links {
   }
 }
 
-module.exports = { FRAME_MAX, Link, Links };
+exports.FRAME_MAX = FRAME_MAX;
+exports.Link = Link;
+exports.Links = Links;

@@ -61,4 +61,4 @@ class LostMessages {
   }
 }
 
-module.exports = { LostMessages };
+exports.LostMessages = LostMessages;

@@ -112,4 +112,4 @@ class NewRooms {
   }
 }
 
-module.exports = { NewRooms };
+exports.NewRooms = NewRooms;

@@ -103,4 +103,4 @@ class Phases {
   }
 }
 
-module.exports = { Phases };
+exports.Phases = Phases;

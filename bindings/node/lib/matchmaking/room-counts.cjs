@@ -139,4 +139,6 @@ class RoomCounts {
   }
 }
 
-module.exports = { ROOM_COUNTS, RoomCounts, writeCount };
+exports.ROOM_COUNTS = ROOM_COUNTS;
+exports.RoomCounts = RoomCounts;
+exports.writeCount = writeCount;

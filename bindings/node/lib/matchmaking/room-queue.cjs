@@ -144,4 +144,4 @@ class RoomQueue {
   }
 }
 
-module.exports = { RoomQueue };
+exports.RoomQueue = RoomQueue;

@@ -92,4 +92,6 @@ class Search {
   }
 }
 
-module.exports = { Search, isPlainText, matchesPlainly };
+exports.Search = Search;
+exports.isPlainText = isPlainText;
+exports.matchesPlainly = matchesPlainly;

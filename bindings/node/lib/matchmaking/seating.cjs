@@ -544,4 +544,4 @@ class Seating {
   }
 }
 
-module.exports = { Seating };
+exports.Seating = Seating;

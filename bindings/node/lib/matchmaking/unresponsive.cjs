@@ -79,4 +79,5 @@ class Unresponsive {
   }
 }
 
-module.exports = { Unresponsive, isFiltered };
+exports.Unresponsive = Unresponsive;
+exports.isFiltered = isFiltered;

@@ -48,4 +48,5 @@ class DuplicateSignals {
   }
 }
 
-module.exports = { DUPLICATE_MS, DuplicateSignals };
+exports.DUPLICATE_MS = DUPLICATE_MS;
+exports.DuplicateSignals = DuplicateSignals;

@@ -94,4 +94,5 @@ class Exit {
   }
 }
 
-module.exports = { Exit, SIGNALS };
+exports.Exit = Exit;
+exports.SIGNALS = SIGNALS;

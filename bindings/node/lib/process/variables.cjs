@@ -82,4 +82,7 @@ function namesFromEnvFiles(folders) {
   return names.filter((name) => files.some((file) => file[name] === process.env[name]));
 }
 
-module.exports = { entriesOf, FleetVariables, namesFromEnvFiles, readEnvFile };
+exports.entriesOf = entriesOf;
+exports.FleetVariables = FleetVariables;
+exports.namesFromEnvFiles = namesFromEnvFiles;
+exports.readEnvFile = readEnvFile;

@@ -565,4 +565,4 @@ class QuorateAdapter extends ClusterAdapter {
   }
 }
 
-module.exports = { QuorateAdapter };
+exports.QuorateAdapter = QuorateAdapter;

@@ -66,6 +66,11 @@ async function waitWhile(holds) {
 }
 
 class Fleet {
+  /** @type {Map<string, import("./adapter.cjs").QuorateAdapter>} */
+  adapters;
+  /** @type {Map<string, number>} */
+  warned;
+
   /**
    * @param {Handle} handle
    * @param {any} server
@@ -109,9 +114,7 @@ class Fleet {
     this.router = undefined;
     /** @type {import("./hosting.cjs").Hosting | undefined} */
     this.hosting = undefined;
-    /** @type {Map<string, import("./adapter.cjs").QuorateAdapter>} */
     this.adapters = sendsFor?.adapters ?? new Map();
-    /** @type {Map<string, number>} */
     this.warned = sendsFor?.warned ?? new Map();
     this.isStarted = false;
     /** Whether the adapter has stopped, because its node has stopped, it has failed, or the server has closed. */
@@ -663,4 +666,4 @@ class Fleet {
   }
 }
 
-module.exports = { Fleet };
+exports.Fleet = Fleet;

@@ -76,4 +76,4 @@ class Hosting {
   }
 }
 
-module.exports = { Hosting };
+exports.Hosting = Hosting;

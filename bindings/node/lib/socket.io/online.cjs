@@ -53,4 +53,4 @@ class Online {
   }
 }
 
-module.exports = { Online };
+exports.Online = Online;

@@ -274,4 +274,4 @@ class Router {
   }
 }
 
-module.exports = { Router };
+exports.Router = Router;

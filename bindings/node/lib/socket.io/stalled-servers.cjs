@@ -90,4 +90,4 @@ class StalledServers {
   }
 }
 
-module.exports = { StalledServers };
+exports.StalledServers = StalledServers;

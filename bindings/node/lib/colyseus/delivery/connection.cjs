@@ -166,4 +166,5 @@ class Connection {
   }
 }
 
-module.exports = { Connection, isFinal };
+exports.Connection = Connection;
+exports.isFinal = isFinal;

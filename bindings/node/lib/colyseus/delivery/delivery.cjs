@@ -418,4 +418,4 @@ class Delivery {
   }
 }
 
-module.exports = { Delivery };
+exports.Delivery = Delivery;

@@ -103,4 +103,4 @@ class Durability {
   }
 }
 
-module.exports = { Durability };
+exports.Durability = Durability;

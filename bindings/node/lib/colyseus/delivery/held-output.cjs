@@ -214,7 +214,7 @@ class HeldOutput {
     const saves = this.#saves;
     this.#committed = Math.max(this.#committed, last);
     if (!this.#holds(last)) return;
-    for (let end = performance.now() + UPLOAD_MAX_MS; durability.needsUpload && this.#safeSaves < saves; ) {
+    for (let end = performance.now() + UPLOAD_MAX_MS; durability.needsUpload && this.#safeSaves < saves;) {
       if (await durability.upload(this.status)) break;
       if (!this.#holds(last)) return;
       // The room pauses for a halt, which says nothing about the store.
@@ -264,4 +264,4 @@ class HeldOutput {
   }
 }
 
-module.exports = { HeldOutput };
+exports.HeldOutput = HeldOutput;

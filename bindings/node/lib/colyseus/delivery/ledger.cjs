@@ -21,7 +21,7 @@ const SLACK_MS = 10_000;
 /** Returns the last frames of a list that fit into `bytesMax`. @param {Uint8Array[]} frames @param {number} bytesMax */
 function lastOf(frames, bytesMax) {
   let first = frames.length;
-  for (let size = 0; first > 0 && (size += frames[first - 1].length + OVERHEAD) <= bytesMax; ) first--;
+  for (let size = 0; first > 0 && (size += frames[first - 1].length + OVERHEAD) <= bytesMax;) first--;
   return frames.slice(first);
 }
 
@@ -135,4 +135,6 @@ class Ledger {
   }
 }
 
-module.exports = { Ledger, REPEATS_MAX, lastOf };
+exports.Ledger = Ledger;
+exports.REPEATS_MAX = REPEATS_MAX;
+exports.lastOf = lastOf;

@@ -85,4 +85,4 @@ class PendingCalls {
   }
 }
 
-module.exports = { PendingCalls };
+exports.PendingCalls = PendingCalls;

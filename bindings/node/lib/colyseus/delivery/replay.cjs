@@ -169,4 +169,4 @@ class Replay {
   }
 }
 
-module.exports = { Replay };
+exports.Replay = Replay;

@@ -17,7 +17,7 @@ const FAULTS = {
   exit: () => process.exit(1),
   crash: () => process.kill(process.pid, "SIGSEGV"),
   heap() {
-    for (const all = []; ; ) all.push(Array.from({ length: 10_000 }, Math.random));
+    for (const all = []; ;) all.push(Array.from({ length: 10_000 }, Math.random));
   },
 };
 

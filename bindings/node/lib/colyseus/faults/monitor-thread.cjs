@@ -128,7 +128,7 @@ async function handleBlock(call, isHung) {
 
 /** Reports the cause of a crash of the game's thread, which waits for that in the addon. @param {number} signal @param {number} memory */
 async function handleCrash(signal, memory) {
-  for (let next; parentPort && (next = receiveMessageOnPort(parentPort)); ) serve(next.message);
+  for (let next; parentPort && (next = receiveMessageOnPort(parentPort));) serve(next.message);
   const [call] = calls;
   const name = Object.entries(constants.signals).find(([, number]) => number === signal)?.[0];
   // When memory runs out, V8 and the allocator abort in whichever call asks for more.

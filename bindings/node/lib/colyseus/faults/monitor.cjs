@@ -300,4 +300,4 @@ class Monitor {
   }
 }
 
-module.exports = { Monitor };
+exports.Monitor = Monitor;

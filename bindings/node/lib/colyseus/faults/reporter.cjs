@@ -107,4 +107,5 @@ class Reporter {
   }
 }
 
-module.exports = { Reporter, warn };
+exports.Reporter = Reporter;
+exports.warn = warn;

@@ -232,4 +232,5 @@ class Suspect {
 /** Drops the evidence against a room, before a crash that is only imitated. @param {Node} node @param {string} roomId */
 const acquit = (node, roomId) => node.del(keyOf(roomId));
 
-module.exports = { Suspect, acquit };
+exports.Suspect = Suspect;
+exports.acquit = acquit;

@@ -337,4 +337,5 @@ class Listings {
   }
 }
 
-module.exports = { Listings, PAUSE_MAX_MS };
+exports.Listings = Listings;
+exports.PAUSE_MAX_MS = PAUSE_MAX_MS;

@@ -93,4 +93,4 @@ class LockedRooms {
   }
 }
 
-module.exports = { LockedRooms };
+exports.LockedRooms = LockedRooms;

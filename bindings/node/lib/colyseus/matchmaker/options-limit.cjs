@@ -108,4 +108,5 @@ class OptionsLimit {
   }
 }
 
-module.exports = { ORDINARY_BYTES, OptionsLimit };
+exports.ORDINARY_BYTES = ORDINARY_BYTES;
+exports.OptionsLimit = OptionsLimit;

@@ -125,4 +125,4 @@ class RemoteCalls {
   }
 }
 
-module.exports = { RemoteCalls };
+exports.RemoteCalls = RemoteCalls;

@@ -113,4 +113,4 @@ class Reservations {
   }
 }
 
-module.exports = { Reservations };
+exports.Reservations = Reservations;

@@ -121,4 +121,4 @@ class Singletons {
   }
 }
 
-module.exports = { Singletons };
+exports.Singletons = Singletons;

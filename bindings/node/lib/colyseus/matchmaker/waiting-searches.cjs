@@ -270,4 +270,4 @@ class Gaps {
   }
 }
 
-module.exports = { Gaps };
+exports.Gaps = Gaps;

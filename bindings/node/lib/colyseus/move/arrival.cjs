@@ -240,4 +240,6 @@ class Arrival {
   }
 }
 
-module.exports = { Arrival, Busy, RETURN_MS };
+exports.Arrival = Arrival;
+exports.Busy = Busy;
+exports.RETURN_MS = RETURN_MS;

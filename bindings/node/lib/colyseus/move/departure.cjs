@@ -275,4 +275,4 @@ class Departure {
   }
 }
 
-module.exports = { Departure };
+exports.Departure = Departure;

@@ -258,4 +258,6 @@ class ProcessTable {
   }
 }
 
-module.exports = { MOVES_SERVICE, PROCESSES, ProcessTable };
+exports.MOVES_SERVICE = MOVES_SERVICE;
+exports.PROCESSES = PROCESSES;
+exports.ProcessTable = ProcessTable;

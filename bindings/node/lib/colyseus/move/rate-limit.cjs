@@ -53,4 +53,4 @@ class RateLimit {
   }
 }
 
-module.exports = { RateLimit };
+exports.RateLimit = RateLimit;

@@ -25,7 +25,7 @@ const IDLE_MAX_MS = 12_000;
 /** @typedef {import("./arrival.cjs").Arrival} Arrival */
 /** Why a step has failed. A passing misfit may end when a timer fires. @typedef {"busy" | "misfit" | "passing-misfit" | "other"} Kind */
 
-/** Returns whether a step runs the game's code to build the copy. @param {keyof STEPS_MS} step */
+/** Returns whether a step runs the game's code to build the copy. @param {keyof typeof STEPS_MS} step */
 const buildsRoom = (step) => step === "create" || step === "restore";
 
 /** The error for a room that the next process has tried to build, and could not. */
@@ -72,7 +72,7 @@ class RemoteArrival {
     this.peer = peer;
   }
 
-  /** @param {keyof STEPS_MS} step @param {unknown[]} words */
+  /** @param {keyof typeof STEPS_MS} step @param {unknown[]} words */
   async ask(step, ...words) {
     const exchange = async () => {
       this.#stream ??= (await this.node.connect(this.peer, MOVES_SERVICE)).on("error", () => {});
@@ -102,7 +102,7 @@ class RemoteArrival {
 /** @param {Duplex} stream @param {Arrival} arrival @param {(roomId: string) => boolean} ownsRoom */
 async function answer(stream, arrival, ownsRoom) {
   try {
-    for (const step of /** @type {Array<keyof STEPS_MS>} */ (Object.keys(STEPS_MS))) {
+    for (const step of /** @type {Array<keyof typeof STEPS_MS>} */ (Object.keys(STEPS_MS))) {
       const bytes = await within(readFrame(stream, FRAME_MAX), arrival.isOpen ? STEPS_MS.finish : IDLE_MAX_MS);
       if (!bytes) break;
       const words = deserialize(bytes);
@@ -131,4 +131,7 @@ const acceptArrivals = (node, lifecycle, newArrival, ownsRoom) =>
     return lifecycle.track(answer(stream, newArrival(), ownsRoom));
   });
 
-module.exports = { Refusal, RemoteArrival, Timeout, acceptArrivals };
+exports.Refusal = Refusal;
+exports.RemoteArrival = RemoteArrival;
+exports.Timeout = Timeout;
+exports.acceptArrivals = acceptArrivals;

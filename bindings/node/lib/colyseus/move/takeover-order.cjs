@@ -121,4 +121,5 @@ class Ring {
  */
 const drawPlace = (count, lot = Math.random()) => Math.max(0, Math.floor(Math.log2(lot * count)));
 
-module.exports = { Ring, drawPlace };
+exports.Ring = Ring;
+exports.drawPlace = drawPlace;

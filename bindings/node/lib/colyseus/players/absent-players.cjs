@@ -339,4 +339,5 @@ class AbsentPlayers {
   }
 }
 
-module.exports = { StandIn, AbsentPlayers };
+exports.StandIn = StandIn;
+exports.AbsentPlayers = AbsentPlayers;

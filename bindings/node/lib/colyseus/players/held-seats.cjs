@@ -245,4 +245,8 @@ class HeldSeats {
   }
 }
 
-module.exports = { HeldSeats, LATER, WAIT_MAX_MS, apiUsageOf, identityOf };
+exports.HeldSeats = HeldSeats;
+exports.LATER = LATER;
+exports.WAIT_MAX_MS = WAIT_MAX_MS;
+exports.apiUsageOf = apiUsageOf;
+exports.identityOf = identityOf;

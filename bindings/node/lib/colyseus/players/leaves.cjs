@@ -237,4 +237,4 @@ class Leaves {
   }
 }
 
-module.exports = { Leaves };
+exports.Leaves = Leaves;

@@ -561,4 +561,4 @@ class Seats {
   }
 }
 
-module.exports = { Seats };
+exports.Seats = Seats;

@@ -157,4 +157,4 @@ class Outage {
   }
 }
 
-module.exports = { Outage };
+exports.Outage = Outage;

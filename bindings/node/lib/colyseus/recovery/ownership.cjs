@@ -149,4 +149,4 @@ class Ownership {
   }
 }
 
-module.exports = { Ownership };
+exports.Ownership = Ownership;

@@ -114,7 +114,7 @@ class Peers {
     this.#watched.add(sign);
     this.#missing.set(sign, performance.now());
     const isMissing = () => this.#signs.get(processId) === sign;
-    for (const end = performance.now() + sign.limitMs; isMissing() && performance.now() < end; ) {
+    for (const end = performance.now() + sign.limitMs; isMissing() && performance.now() < end;) {
       const state = await readSign(sign);
       if (isStalled(state)) this.#stalled.add(sign);
       else for (const signs of [this.#stalled, this.#missing]) signs.delete(sign);
@@ -184,4 +184,4 @@ class Peers {
   }
 }
 
-module.exports = { Peers };
+exports.Peers = Peers;

@@ -176,7 +176,7 @@ class VacantRooms {
    */
   async restoreInTurn(name) {
     if (this.#vacant.has(name) || !this.fleet.takesRooms) return;
-    for (let pause = RETRY_MS; this.#mayTake; ) {
+    for (let pause = RETRY_MS; this.#mayTake;) {
       const attempt = { isStale: false };
       this.#vacant.set(name, attempt);
       try {
@@ -350,4 +350,4 @@ class VacantRooms {
   }
 }
 
-module.exports = { VacantRooms };
+exports.VacantRooms = VacantRooms;

@@ -78,7 +78,7 @@ async function fetchSamples(node, id) {
   if (!stream) return undefined;
   stream.on("error", () => {});
   try {
-    for (const samples = []; ; ) {
+    for (const samples = []; ;) {
       const bytes = await within(readFrame(stream, FRAME_MAX), FRAME_MAX_MS);
       if (!bytes) throw new Error(`the process with the node ${id} has not sent all its rooms`);
       const sample = deserialize(bytes);

@@ -123,4 +123,7 @@ class SecondProcess {
   }
 }
 
-module.exports = { NO_FLEET, SecondProcess, VARIABLE, pathOf };
+exports.NO_FLEET = NO_FLEET;
+exports.SecondProcess = SecondProcess;
+exports.VARIABLE = VARIABLE;
+exports.pathOf = pathOf;

@@ -268,4 +268,5 @@ class Analyses {
   }
 }
 
-module.exports = { Analyses, usesCacheHooks };
+exports.Analyses = Analyses;
+exports.usesCacheHooks = usesCacheHooks;

@@ -119,4 +119,4 @@ const warnOf = (error) =>
     `the next start must analyze the game's code again, because the results cannot be kept: ${error.message}`,
   );
 
-module.exports = { AnalysisCache };
+exports.AnalysisCache = AnalysisCache;

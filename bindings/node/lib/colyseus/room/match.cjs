@@ -501,4 +501,4 @@ class Match {
   }
 }
 
-module.exports = { Match };
+exports.Match = Match;

@@ -165,4 +165,5 @@ class RoomTypes {
   }
 }
 
-module.exports = { PLAN, RoomTypes };
+exports.PLAN = PLAN;
+exports.RoomTypes = RoomTypes;

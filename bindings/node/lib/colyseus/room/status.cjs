@@ -60,4 +60,4 @@ class RoomStatus {
   }
 }
 
-module.exports = { RoomStatus };
+exports.RoomStatus = RoomStatus;

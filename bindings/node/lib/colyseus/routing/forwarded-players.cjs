@@ -173,4 +173,4 @@ class ForwardedPlayers {
   }
 }
 
-module.exports = { ForwardedPlayers };
+exports.ForwardedPlayers = ForwardedPlayers;

@@ -454,4 +454,4 @@ class Router {
   }
 }
 
-module.exports = { Router };
+exports.Router = Router;

@@ -22,7 +22,7 @@ async function stopListening(server, maxMs = DRAIN_MAX_MS) {
   server.on("connection", count);
   // The rest of the current turn may not poll the port again.
   await nextTurn();
-  for (let isQuiet = false; !isQuiet && performance.now() < deadline; ) {
+  for (let isQuiet = false; !isQuiet && performance.now() < deadline;) {
     const start = performance.now();
     accepted = 0;
     await nextTurn();

@@ -47,4 +47,4 @@ class Batch {
   }
 }
 
-module.exports = { Batch };
+exports.Batch = Batch;

@@ -97,4 +97,4 @@ class Changes {
   }
 }
 
-module.exports = { Changes };
+exports.Changes = Changes;

@@ -47,4 +47,5 @@ class ClusterLimits {
   }
 }
 
-module.exports = { ClusterLimits, showBytes };
+exports.ClusterLimits = ClusterLimits;
+exports.showBytes = showBytes;

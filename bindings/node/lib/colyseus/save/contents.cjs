@@ -594,4 +594,4 @@ class Contents {
   }
 }
 
-module.exports = { Contents };
+exports.Contents = Contents;

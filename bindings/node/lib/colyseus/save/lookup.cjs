@@ -54,4 +54,4 @@ class Survey {
   }
 }
 
-module.exports = { Survey };
+exports.Survey = Survey;

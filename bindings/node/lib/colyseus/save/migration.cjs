@@ -72,4 +72,6 @@ async function migrate(activity, plan, reader, differences) {
       Reflect.deleteProperty(room, name);
 }
 
-module.exports = { Misfit, migrate, refuseMisfit };
+exports.Misfit = Misfit;
+exports.migrate = migrate;
+exports.refuseMisfit = refuseMisfit;

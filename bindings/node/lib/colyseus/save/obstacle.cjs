@@ -14,4 +14,4 @@ class Obstacle extends QuorateError {
   }
 }
 
-module.exports = { Obstacle };
+exports.Obstacle = Obstacle;

@@ -328,4 +328,4 @@ class Saver {
   }
 }
 
-module.exports = { Saver };
+exports.Saver = Saver;

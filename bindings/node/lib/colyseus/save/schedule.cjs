@@ -230,4 +230,5 @@ async function idleMsAfter(node, roomId, saved) {
   return Math.max(0, (await read)(roomId) - savedAt) || 0;
 }
 
-module.exports = { Schedule, idleMsAfter };
+exports.Schedule = Schedule;
+exports.idleMsAfter = idleMsAfter;

@@ -146,4 +146,5 @@ class SizeGuard {
   }
 }
 
-module.exports = { SizeGuard, largestOf };
+exports.SizeGuard = SizeGuard;
+exports.largestOf = largestOf;

@@ -640,4 +640,4 @@ class Tally {
   }
 }
 
-module.exports = { CatchUp };
+exports.CatchUp = CatchUp;

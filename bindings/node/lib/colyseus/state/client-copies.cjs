@@ -314,4 +314,4 @@ class Copies {
   }
 }
 
-module.exports = { Copies };
+exports.Copies = Copies;

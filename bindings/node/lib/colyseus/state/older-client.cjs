@@ -175,4 +175,4 @@ class OlderClient {
   }
 }
 
-module.exports = { OlderClient };
+exports.OlderClient = OlderClient;

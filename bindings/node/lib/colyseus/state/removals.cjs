@@ -38,4 +38,4 @@ class Removals {
   }
 }
 
-module.exports = { Removals };
+exports.Removals = Removals;

@@ -120,4 +120,4 @@ class SchemaChanges {
   }
 }
 
-module.exports = { SchemaChanges };
+exports.SchemaChanges = SchemaChanges;

@@ -189,7 +189,7 @@ class Shape {
     const [Class, fields] =
       typeof kind === "number"
         ? this.classes[classes[kind].number]
-        : [trees.schema[COLLECTIONS[/** @type {keyof COLLECTIONS} */ (kind)]]];
+        : [trees.schema[COLLECTIONS[/** @type {keyof typeof COLLECTIONS} */ (kind)]]];
     const value = new Class();
     trees.setId(value, id);
     made.set(id, value);
@@ -216,4 +216,4 @@ class Shape {
   }
 }
 
-module.exports = { Shape };
+exports.Shape = Shape;

@@ -514,4 +514,4 @@ class Activity {
   }
 }
 
-module.exports = { Activity };
+exports.Activity = Activity;

@@ -27,4 +27,4 @@ class CallClock {
   }
 }
 
-module.exports = { CallClock };
+exports.CallClock = CallClock;

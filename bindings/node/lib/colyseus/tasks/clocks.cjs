@@ -224,4 +224,6 @@ function withClocks(readings, program, create) {
   }
 }
 
-module.exports = { Clocks, readsClocks, withClocks };
+exports.Clocks = Clocks;
+exports.readsClocks = readsClocks;
+exports.withClocks = withClocks;

@@ -99,4 +99,4 @@ class ForeignTimers {
   }
 }
 
-module.exports = { ForeignTimers };
+exports.ForeignTimers = ForeignTimers;

@@ -235,4 +235,5 @@ class Inbox {
   }
 }
 
-module.exports = { Inbox, tickets };
+exports.Inbox = Inbox;
+exports.tickets = tickets;

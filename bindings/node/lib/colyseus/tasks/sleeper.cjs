@@ -198,4 +198,4 @@ class Sleeper {
   }
 }
 
-module.exports = { Sleeper };
+exports.Sleeper = Sleeper;

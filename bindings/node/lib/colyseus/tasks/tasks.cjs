@@ -397,4 +397,7 @@ const TASKS = {
   subscription: Subscription,
 };
 
-module.exports = { TASKS, Task, cancelTask, taskOf };
+exports.TASKS = TASKS;
+exports.Task = Task;
+exports.cancelTask = cancelTask;
+exports.taskOf = taskOf;

@@ -239,4 +239,6 @@ function findEdited(home, { role, effects = [] }, oldForms, names) {
     : undefined;
 }
 
-module.exports = { Site, findClosure, findEdited };
+exports.Site = Site;
+exports.findClosure = findClosure;
+exports.findEdited = findEdited;

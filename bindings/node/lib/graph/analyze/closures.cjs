@@ -260,4 +260,4 @@ class Closures {
   }
 }
 
-module.exports = { Closures };
+exports.Closures = Closures;

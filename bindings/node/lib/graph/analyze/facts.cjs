@@ -284,4 +284,5 @@ class Facts {
   }
 }
 
-module.exports = { Facts, Write };
+exports.Facts = Facts;
+exports.Write = Write;

@@ -44,4 +44,4 @@ class GameCode {
   }
 }
 
-module.exports = { GameCode };
+exports.GameCode = GameCode;

@@ -267,4 +267,5 @@ class Identities {
   }
 }
 
-module.exports = { Identities, hash };
+exports.Identities = Identities;
+exports.hash = hash;

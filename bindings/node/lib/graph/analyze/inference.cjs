@@ -145,4 +145,4 @@ class Inference {
   }
 }
 
-module.exports = { Inference };
+exports.Inference = Inference;

@@ -383,4 +383,5 @@ function describe(losses, unchanged, room) {
   return `${causes.join(". ")}. Only if a match is right without such changes, as with a cache, name ${names} in 'leaveOut'`;
 }
 
-module.exports = { ModuleChanges, ownerOf };
+exports.ModuleChanges = ModuleChanges;
+exports.ownerOf = ownerOf;

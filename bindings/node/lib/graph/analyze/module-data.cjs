@@ -152,4 +152,4 @@ class Outside {
   }
 }
 
-module.exports = { Outside };
+exports.Outside = Outside;

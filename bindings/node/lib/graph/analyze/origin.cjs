@@ -95,4 +95,5 @@ class Origin {
   }
 }
 
-module.exports = { Origin, labelOf };
+exports.Origin = Origin;
+exports.labelOf = labelOf;

@@ -361,4 +361,4 @@ class Program {
   }
 }
 
-module.exports = { Program };
+exports.Program = Program;

@@ -101,4 +101,4 @@ class Registrations {
   }
 }
 
-module.exports = { Registrations };
+exports.Registrations = Registrations;

@@ -113,4 +113,6 @@ class ShallowCopy {
   }
 }
 
-module.exports = { ShallowCopy, changesBetween, isBinary };
+exports.ShallowCopy = ShallowCopy;
+exports.changesBetween = changesBetween;
+exports.isBinary = isBinary;

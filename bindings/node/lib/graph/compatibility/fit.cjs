@@ -68,4 +68,5 @@ const misfits = (reader, roots, hasPlayers) => [
   ...(reader.before ? new Fit(reader, roots).check(hasPlayers) : []),
 ];
 
-module.exports = { Fit, misfits };
+exports.Fit = Fit;
+exports.misfits = misfits;

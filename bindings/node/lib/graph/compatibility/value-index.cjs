@@ -90,4 +90,4 @@ class Holdings {
   }
 }
 
-module.exports = { Holdings };
+exports.Holdings = Holdings;

@@ -97,4 +97,5 @@ class FunctionSource {
   }
 }
 
-module.exports = { FunctionSource, pathOf };
+exports.FunctionSource = FunctionSource;
+exports.pathOf = pathOf;

@@ -164,4 +164,5 @@ class Home {
   }
 }
 
-module.exports = { Home, libraryOf };
+exports.Home = Home;
+exports.libraryOf = libraryOf;

@@ -174,4 +174,5 @@ class StartValues {
   }
 }
 
-module.exports = { StartValues, lookUp };
+exports.StartValues = StartValues;
+exports.lookUp = lookUp;

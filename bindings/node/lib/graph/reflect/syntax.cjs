@@ -90,7 +90,7 @@ class Syntax {
     this.text = text;
     this.#offset = offset;
     const options = { ecmaVersion: 2022, fallback: "iteration", optimistic: true, ignoreEval: true };
-    const { scopes } = analyze(program, /** @type {any} */ (options));
+    const { scopes } = analyze(/** @type {any} */ (program), /** @type {any} */ (options));
     const { expression } = /** @type {any} */ (program).body[0].expression.body.body[0];
     const isWrapped = expression.start < offset;
     /** @type {Node} */
@@ -203,4 +203,9 @@ class Syntax {
   }
 }
 
-module.exports = { Syntax, contains, enclosing, isClass, isFunction, thisScopeOf };
+exports.Syntax = Syntax;
+exports.contains = contains;
+exports.enclosing = enclosing;
+exports.isClass = isClass;
+exports.isFunction = isFunction;
+exports.thisScopeOf = thisScopeOf;

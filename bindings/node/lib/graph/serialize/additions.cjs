@@ -236,4 +236,4 @@ class Additions {
   }
 }
 
-module.exports = { Additions };
+exports.Additions = Additions;

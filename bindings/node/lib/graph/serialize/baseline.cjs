@@ -198,4 +198,5 @@ function scanField(baseline, object, key) {
   return isOrdinary;
 }
 
-module.exports = { Baseline, scanObjects };
+exports.Baseline = Baseline;
+exports.scanObjects = scanObjects;

@@ -183,4 +183,4 @@ class Variables {
   }
 }
 
-module.exports = { Variables };
+exports.Variables = Variables;

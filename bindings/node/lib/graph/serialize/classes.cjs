@@ -253,4 +253,5 @@ class Classes {
   }
 }
 
-module.exports = { Classes, analyzeFunction };
+exports.Classes = Classes;
+exports.analyzeFunction = analyzeFunction;

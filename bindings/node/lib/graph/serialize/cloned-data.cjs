@@ -176,4 +176,5 @@ function bytesLeftAfter(value, bytes, levels = ORDINARY_LEVELS) {
   return bytes;
 }
 
-module.exports = { ClonedData, bytesLeftAfter };
+exports.ClonedData = ClonedData;
+exports.bytesLeftAfter = bytesLeftAfter;

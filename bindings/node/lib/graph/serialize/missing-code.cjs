@@ -71,4 +71,5 @@ class Losses {
   }
 }
 
-module.exports = { IS_CALLBACK, Losses };
+exports.IS_CALLBACK = IS_CALLBACK;
+exports.Losses = Losses;

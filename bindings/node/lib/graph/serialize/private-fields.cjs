@@ -51,4 +51,4 @@ class PrivateFields {
   }
 }
 
-module.exports = { PrivateFields };
+exports.PrivateFields = PrivateFields;

@@ -444,4 +444,5 @@ class Reader {
 const isOtherRelease = ({ program, facts }, { release, code }) =>
   release !== program.digest || (code?.digest ?? facts.digest) !== facts.digest;
 
-module.exports = { Reader, isOtherRelease };
+exports.Reader = Reader;
+exports.isOtherRelease = isOtherRelease;

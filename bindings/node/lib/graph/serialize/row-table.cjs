@@ -234,4 +234,6 @@ function plain(held) {
   return held instanceof Shared ? held.list : Array.isArray(held) ? held.map(plain) : held;
 }
 
-module.exports = { Numbering, RowTable, Shared };
+exports.Numbering = Numbering;
+exports.RowTable = RowTable;
+exports.Shared = Shared;

@@ -186,4 +186,5 @@ class Run {
  */
 const nextModelAfter = (from, end) => (end - from < RUN_MIN ? end + Math.min(end, ROWS_MAX) : end);
 
-module.exports = { Run, nextModelAfter };
+exports.Run = Run;
+exports.nextModelAfter = nextModelAfter;

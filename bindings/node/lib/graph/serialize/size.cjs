@@ -175,4 +175,8 @@ class GraphSize {
   }
 }
 
-module.exports = { ARRAY_BYTES, GraphSize, bytesOf, bytesOfKey, keysUpTo };
+exports.ARRAY_BYTES = ARRAY_BYTES;
+exports.GraphSize = GraphSize;
+exports.bytesOf = bytesOf;
+exports.bytesOfKey = bytesOfKey;
+exports.keysUpTo = keysUpTo;

@@ -426,7 +426,7 @@ class Writer {
     const { program } = this.classes;
     const name = String(program.names.get(value));
     for (const { edition, identities } of this.#editions) {
-      for (let next = name; !edition.known.has(next); ) {
+      for (let next = name; !edition.known.has(next);) {
         const known = identities.describe(program.values.get(next));
         edition.known.set(next, known);
         next = known[3] ?? next;
@@ -661,7 +661,7 @@ class Writer {
 
   #path() {
     const steps = [];
-    for (let at = this.#at, index = this.#routes.length - 1; at >= 0; ) {
+    for (let at = this.#at, index = this.#routes.length - 1; at >= 0;) {
       const title = this.host.titleOf?.(this.values[at]);
       index = Math.min(at, index);
       while (this.#routes[index].at > at) index--;
@@ -733,4 +733,8 @@ class Writer {
   }
 }
 
-module.exports = { OBJECTS_MAX, ROW_BYTES, Writer, identityOf, leftOutOf };
+exports.OBJECTS_MAX = OBJECTS_MAX;
+exports.ROW_BYTES = ROW_BYTES;
+exports.Writer = Writer;
+exports.identityOf = identityOf;
+exports.leftOutOf = leftOutOf;

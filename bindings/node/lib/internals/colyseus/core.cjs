@@ -761,4 +761,7 @@ class Internals {
   }
 }
 
-module.exports = { Internals, MAKE_WAY, OFFER_WAY, REMOTE_METHODS };
+exports.Internals = Internals;
+exports.MAKE_WAY = MAKE_WAY;
+exports.OFFER_WAY = OFFER_WAY;
+exports.REMOTE_METHODS = REMOTE_METHODS;

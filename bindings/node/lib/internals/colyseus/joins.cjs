@@ -99,4 +99,4 @@ class JoinInternals {
   }
 }
 
-module.exports = { JoinInternals };
+exports.JoinInternals = JoinInternals;

@@ -99,4 +99,6 @@ class PatchProbe {
   }
 }
 
-module.exports = { PatchProbe, followPatchTimer, hasPlainPatches };
+exports.PatchProbe = PatchProbe;
+exports.followPatchTimer = followPatchTimer;
+exports.hasPlainPatches = hasPlainPatches;

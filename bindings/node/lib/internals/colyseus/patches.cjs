@@ -55,7 +55,7 @@ function readOperation(trees, ref, bytes, it) {
 function sectionsOf(trees, state, bytes) {
   /** @type {Section[]} */
   const sections = [{ id: 0, ref: state, operations: [] }];
-  for (const it = { offset: 0 }; it.offset < bytes.length; ) {
+  for (const it = { offset: 0 }; it.offset < bytes.length;) {
     const { ref, operations } = sections[sections.length - 1];
     if (bytes[it.offset] === SWITCH_TO_STRUCTURE) {
       it.offset++;
@@ -139,17 +139,15 @@ class Patch {
   }
 }
 
-module.exports = {
-  ADD,
-  ADD_BY_ID,
-  CLEAR,
-  DELETE,
-  DELETE_BY_ID,
-  INDEX_MASK,
-  REPLACE,
-  REVERSE,
-  SWITCH_TO_STRUCTURE,
-  TYPE_ID,
-  Patch,
-  sectionsOf,
-};
+exports.ADD = ADD;
+exports.ADD_BY_ID = ADD_BY_ID;
+exports.CLEAR = CLEAR;
+exports.DELETE = DELETE;
+exports.DELETE_BY_ID = DELETE_BY_ID;
+exports.INDEX_MASK = INDEX_MASK;
+exports.REPLACE = REPLACE;
+exports.REVERSE = REVERSE;
+exports.SWITCH_TO_STRUCTURE = SWITCH_TO_STRUCTURE;
+exports.TYPE_ID = TYPE_ID;
+exports.Patch = Patch;
+exports.sectionsOf = sectionsOf;

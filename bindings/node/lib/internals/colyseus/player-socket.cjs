@@ -184,21 +184,19 @@ function keepEarlyMessages(socket, reconnect) {
   return reconnecting;
 }
 
-module.exports = {
-  BROKEN,
-  CLOSED,
-  CONSENTED,
-  MAY_RECONNECT,
-  NOT_RECONNECTED,
-  NO_STATUS,
-  NoSocket,
-  OPEN,
-  OVERHEAD,
-  WITH_ERROR,
-  closeWithoutReply,
-  delayConfirmation,
-  isBroken,
-  keepEarlyMessages,
-  showAsClosing,
-  watchClose,
-};
+exports.BROKEN = BROKEN;
+exports.CLOSED = CLOSED;
+exports.CONSENTED = CONSENTED;
+exports.MAY_RECONNECT = MAY_RECONNECT;
+exports.NOT_RECONNECTED = NOT_RECONNECTED;
+exports.NO_STATUS = NO_STATUS;
+exports.NoSocket = NoSocket;
+exports.OPEN = OPEN;
+exports.OVERHEAD = OVERHEAD;
+exports.WITH_ERROR = WITH_ERROR;
+exports.closeWithoutReply = closeWithoutReply;
+exports.delayConfirmation = delayConfirmation;
+exports.isBroken = isBroken;
+exports.keepEarlyMessages = keepEarlyMessages;
+exports.showAsClosing = showAsClosing;
+exports.watchClose = watchClose;

@@ -487,4 +487,6 @@ class Trees {
   }
 }
 
-module.exports = { COLLECTIONS, UNSEEN_MAX, Trees };
+exports.COLLECTIONS = COLLECTIONS;
+exports.UNSEEN_MAX = UNSEEN_MAX;
+exports.Trees = Trees;

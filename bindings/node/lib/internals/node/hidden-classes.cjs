@@ -128,4 +128,5 @@ function isBareArray(value) {
   return false;
 }
 
-module.exports = { Model, isBareArray };
+exports.Model = Model;
+exports.isBareArray = isBareArray;

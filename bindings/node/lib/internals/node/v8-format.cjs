@@ -484,4 +484,7 @@ function canEncode() {
   return isReadable;
 }
 
-module.exports = { ENCODE, Encoder, Indexed, canEncode };
+exports.ENCODE = ENCODE;
+exports.Encoder = Encoder;
+exports.Indexed = Indexed;
+exports.canEncode = canEncode;

@@ -152,4 +152,5 @@ class CatchUp {
   }
 }
 
-module.exports = { CatchUp, REVISION };
+exports.CatchUp = CatchUp;
+exports.REVISION = REVISION;

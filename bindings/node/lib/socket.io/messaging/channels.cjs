@@ -223,4 +223,7 @@ class Channels {
   }
 }
 
-module.exports = { Channels, Kind, UID_LENGTH, newUid };
+exports.Channels = Channels;
+exports.Kind = Kind;
+exports.UID_LENGTH = UID_LENGTH;
+exports.newUid = newUid;

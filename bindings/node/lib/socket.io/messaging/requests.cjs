@@ -269,4 +269,4 @@ class Requests {
   }
 }
 
-module.exports = { Requests };
+exports.Requests = Requests;

@@ -69,7 +69,7 @@ class Writes {
 
   async run() {
     await nextTurn();
-    for (let failures = 0; this.waiting.size > 0; ) {
+    for (let failures = 0; this.waiting.size > 0;) {
       const attempts = [];
       for (const [part, entry] of this.waiting) {
         this.waiting.delete(part);
@@ -105,4 +105,4 @@ class Writes {
   }
 }
 
-module.exports = { Writes };
+exports.Writes = Writes;

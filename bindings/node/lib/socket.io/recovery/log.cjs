@@ -381,4 +381,11 @@ class Log {
   }
 }
 
-module.exports = { Log, OVERHEAD, audienceOf, indexOf, isAfter, isRecoverable, offsetOf, positionOf };
+exports.Log = Log;
+exports.OVERHEAD = OVERHEAD;
+exports.audienceOf = audienceOf;
+exports.indexOf = indexOf;
+exports.isAfter = isAfter;
+exports.isRecoverable = isRecoverable;
+exports.offsetOf = offsetOf;
+exports.positionOf = positionOf;

@@ -38,4 +38,4 @@ class Shares {
   }
 }
 
-module.exports = { Shares };
+exports.Shares = Shares;

@@ -204,4 +204,4 @@ class Outbox {
   }
 }
 
-module.exports = { Outbox };
+exports.Outbox = Outbox;

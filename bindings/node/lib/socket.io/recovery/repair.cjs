@@ -164,4 +164,4 @@ class Repair {
   }
 }
 
-module.exports = { Repair };
+exports.Repair = Repair;

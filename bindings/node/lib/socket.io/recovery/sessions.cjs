@@ -494,4 +494,4 @@ class Sessions {
   }
 }
 
-module.exports = { Sessions };
+exports.Sessions = Sessions;

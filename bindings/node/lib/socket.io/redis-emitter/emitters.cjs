@@ -136,4 +136,4 @@ class Emitters {
   }
 }
 
-module.exports = { Emitters };
+exports.Emitters = Emitters;

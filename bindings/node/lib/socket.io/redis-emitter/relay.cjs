@@ -231,4 +231,4 @@ class Relay {
   }
 }
 
-module.exports = { Relay };
+exports.Relay = Relay;
