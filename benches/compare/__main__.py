@@ -79,7 +79,7 @@ for name in names:
     try:
         run(name)
         print(f"ok      {name} in {time.monotonic() - start:.0f} s", flush=True)
-    except Exception:
+    except Exception:  # noqa: BLE001 - The other benchmarks still run.
         traceback.print_exc()
         print(f"FAILED  {name}", flush=True)
         failed += 1

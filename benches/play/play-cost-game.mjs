@@ -178,7 +178,7 @@ const tickDelays = [];
 await serve(server, {
   /** Spreads the creations over a second. At even gaps, the rooms' timers would share a few wakeups, unlike in real games. */
   async open(count) {
-    for (const begin = performance.now(); roomIds.length < count; ) {
+    for (const begin = performance.now(); roomIds.length < count;) {
       await sleep(Math.max(0, begin + ((roomIds.length + Math.random()) * 1000) / count - performance.now()));
       roomIds.push((await matchMaker.handleCreateRoom(place.game, {})).roomId);
     }

@@ -39,7 +39,7 @@ await play(
     const players = [old];
     const plain = (state, hidden) =>
       JSON.parse(JSON.stringify(state, (key, value) => (hidden.includes(key) ? undefined : value)));
-    for (let card = 2; card < 8; ) {
+    for (let card = 2; card < 8;) {
       const [owner] = fleet.sides;
       const { pid } = await fleet.grow({ isNext: true });
       await end(owner);

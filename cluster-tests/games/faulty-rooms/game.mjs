@@ -24,7 +24,7 @@ function strike(bug) {
   // Like the kernel, when a container takes its memory faster than the monitor looks.
   if (bug === "unseen kill") process._kill(process.pid, constants.signals.SIGKILL);
   if (bug === "native hang") execFileSync("tail", [`--pid=${process.pid}`, "-f", "/dev/null"]);
-  if (bug === "full heap") for (const all = []; ; ) all.push({ cards: numbers(20) });
+  if (bug === "full heap") for (const all = []; ;) all.push({ cards: numbers(20) });
   if (bug === "fatal error") throw new Error("a mistake in the game");
 }
 

@@ -18,6 +18,6 @@ export class FaultyRoom extends Room {
     if (this.bug === "exit") process.exit(1);
     // Unlike `process.kill`, this gives JavaScript no notice, like a crash in an addon.
     if (this.bug === "native crash") process._kill(process.pid, constants.signals.SIGSEGV);
-    if (this.bug === "full heap") for (const all = []; ; ) all.push({ cards: new Array(20).fill(0.5) });
+    if (this.bug === "full heap") for (const all = []; ;) all.push({ cards: new Array(20).fill(0.5) });
   }
 }

@@ -27,7 +27,9 @@ AUTHORITY = FOLDER / "ca.pem"
 
 
 def run(*words, check=True, **options):
-    done = subprocess.run([str(word) for word in words], capture_output=True, text=True, timeout=100, **options)
+    done = subprocess.run(
+        [str(word) for word in words], check=False, capture_output=True, text=True, timeout=100, **options
+    )
     assert not check or done.returncode == 0, done.stdout + done.stderr
     return (done.stdout + ("" if check else done.stderr)).strip()
 
@@ -181,7 +183,7 @@ def main():
         try:
             check()
             print(f"ok      {name}", flush=True)
-        except Exception:  # The other checks still run.
+        except Exception:  # noqa: BLE001 - The other checks still run.
             failed += 1
             print(f"FAILED  {name}\n{traceback.format_exc()}", flush=True)
     print(f"{len(chosen) - failed} passed, {failed} failed")

@@ -169,7 +169,7 @@ class CrashPlay {
   }
 
   async #pass(ms) {
-    for (const end = time.now() + ms; time.now() < end; ) await this.#step();
+    for (const end = time.now() + ms; time.now() < end;) await this.#step();
   }
 
   async #until(what, condition) {

@@ -74,7 +74,7 @@ function slowStore() {
   const store = { failure: undefined, completeAt: performance.now() - 1, mend };
   machine.hasStore = true;
   handle.awaitSlowUpload = async () => {
-    for (const since = performance.now(); store.completeAt < since; ) {
+    for (const since = performance.now(); store.completeAt < since;) {
       if (store.failure) throw new QuorateError("NOTSTORED", store.failure);
       await new Promise((resolve) => setTimeout(resolve, 200));
     }

@@ -73,7 +73,7 @@ async function compare(world, scenario, modes = ["movable", "moved"]) {
 async function shrink(world, failure) {
   const { game, script } = failure.scenario;
   failure = (await compare(world, { game, script: script.slice(0, failure.step + 1) }, [failure.mode])) ?? failure;
-  for (let at = 0, scenario; (scenario = [...smallerThan(failure.scenario)][at]); ) {
+  for (let at = 0, scenario; (scenario = [...smallerThan(failure.scenario)][at]);) {
     const found = await compare(world, scenario, [failure.mode]);
     if (found?.observer === failure.observer) failure = found;
     else at++;

@@ -153,7 +153,7 @@ export async function deploy(pairs, folder, packageName) {
       }),
     );
   } catch (error) {
-    throw new Error(`${error.stack}\n${plain.output}${fleet.output}`);
+    throw new Error(`${error.stack}\n${plain.output}${fleet.output}`, { cause: error });
   } finally {
     for (const match of matches) fragile(match.room);
     plain.kill();

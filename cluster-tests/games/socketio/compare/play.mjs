@@ -177,7 +177,7 @@ export class Play {
     for (const namespace of served) namespace.on("connection", (socket) => this.#serve(server, socket));
     io.of(BARRIER);
     // A server that has not started yet sends its clients away, and they come again.
-    for (let isConnected = false; !isConnected && !this.#isOver; ) {
+    for (let isConnected = false; !isConnected && !this.#isOver;) {
       server.listener = new Client(server.engine, parser, BARRIER, {});
       const closed = once(server.listener.connection, "close").then(() => false);
       isConnected = await Promise.race([once(server.listener, "connect").then(() => true), closed]);
