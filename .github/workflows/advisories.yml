@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v6
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo install cargo-deny --version '^0.19' --locked
       - run: cargo deny --locked check
 
@@ -25,7 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       # The package has no lock file, so this checks the versions that a user gets today.
       - run: npm install --package-lock --package-lock-only --ignore-scripts && npm audit --package-lock --omit dev
         working-directory: bindings/node

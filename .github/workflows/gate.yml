@@ -19,7 +19,9 @@ jobs:
         with:
           # The API check and the linter compare with earlier releases.
           fetch-depth: 0
-      - run: rustup toolchain install 1.95 --profile default && rustup default 1.95
+      - uses: actions/setup-node@v6
+        with: { node-version: 26 }
+      - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
       # As root, to install programs and to make network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
 
@@ -34,8 +36,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
-        with: { node-version: 22 }
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+        with: { node-version: 26 }
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo test --workspace --locked --no-fail-fast
       - run: npm --prefix bindings/node run build:debug
       - run: npm install --no-audit --no-fund

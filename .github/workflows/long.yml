@@ -24,7 +24,9 @@ jobs:
         with:
           # The upgrade suite builds earlier releases from their commits.
           fetch-depth: 0
-      - run: rustup toolchain install 1.95 --profile default && rustup default 1.95
+      - uses: actions/setup-node@v6
+        with: { node-version: 26 }
+      - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
       # The earlier results tell the search whose turn it is.
       - uses: actions/cache/restore@v4
         with:

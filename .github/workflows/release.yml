@@ -47,10 +47,10 @@ jobs:
       - uses: actions/checkout@v6
       - if: ${{ !matrix.is_alpine }}
         uses: dtolnay/rust-toolchain@v1
-        with: { toolchain: "1.95", targets: "${{ matrix.target }}" }
+        with: { toolchain: "1.100", targets: "${{ matrix.target }}" }
       - if: matrix.is_guided
         uses: actions/setup-node@v6
-        with: { node-version: 22 }
+        with: { node-version: 26 }
       - if: matrix.is_guided
         run: |
           rustup component add llvm-tools
@@ -60,7 +60,7 @@ jobs:
       - if: matrix.is_alpine
         run: |
           mkdir target
-          docker run --rm --volume "$PWD:/source" --workdir /source --env JEMALLOC_SYS_WITH_LG_PAGE rust:1.95-alpine sh -ec "
+          docker run --rm --volume "$PWD:/source" --workdir /source --env JEMALLOC_SYS_WITH_LG_PAGE rust:1.100-alpine sh -ec "
             apk add build-base
             cargo build --profile dist --locked --target $TARGET --package quorate
             RUSTFLAGS=-Ctarget-feature=-crt-static cargo build --profile dist --locked --target $TARGET --package quorate-node"
@@ -103,7 +103,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - uses: actions/download-artifact@v8
         with: { pattern: "release-*", merge-multiple: true, path: files }
       - run: node bindings/node/scripts/pack.mjs files/*.node
@@ -160,7 +160,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - run: npm install --global 'npm@^11.5.1'
       - uses: actions/download-artifact@v8
         with: { name: npm, path: tarballs }
@@ -172,7 +172,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - env: { CARGO_REGISTRY_TOKEN: "${{ secrets.CARGO_REGISTRY_TOKEN }}" }
         run: |
           [ -n "$CARGO_REGISTRY_TOKEN" ] || { echo "::warning::the crates are not published, because CARGO_REGISTRY_TOKEN is not set"; exit 0; }
