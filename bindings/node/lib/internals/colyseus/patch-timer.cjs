@@ -11,7 +11,11 @@
  * @param {(timer: NodeJS.Timeout, hasSent: boolean) => void} afterPatch
  */
 function followPatchTimer(room, beforeChange, afterPatch) {
-  const { set: setRate, configurable } = Object.getOwnPropertyDescriptor(room, "patchRate") ?? {};
+  // Later versions of 0.18 define the accessor on the prototype.
+  let holder = room;
+  while (holder && !Object.hasOwn(holder, "patchRate")) holder = Object.getPrototypeOf(holder);
+  const field = (holder && Object.getOwnPropertyDescriptor(holder, "patchRate")) ?? {};
+  const { set: setRate, configurable } = field;
   if (!setRate || !configurable) return;
   const set = (/** @type {number | null} */ rate) => {
     beforeChange();
@@ -28,7 +32,7 @@ function followPatchTimer(room, beforeChange, afterPatch) {
       Reflect.set(globalThis, "setInterval", setInterval);
     }
   };
-  Object.defineProperty(room, "patchRate", { set });
+  Object.defineProperty(room, "patchRate", { ...field, set });
   if (room.patchRate) set(room.patchRate);
 }
 
