@@ -546,6 +546,42 @@ scene("a leave that waits for the cluster goes with the room", Duel, async (it) 
   assert.deepEqual([it.room === match.room, it.room.left, it.drops.heard.at(-1)], [false, [4000], "onLeave 4000 "]);
 });
 
+class Overdue extends Duel {
+  errors = [];
+
+  onJoin() {
+    this.clock.setTimeout(() => this.fail(), 5_000);
+  }
+
+  fail() {
+    throw new Error("late");
+  }
+
+  onUncaughtException(error) {
+    this.errors.push(error.message);
+  }
+}
+
+scene("a room with onUncaughtException takes its timers along, and still hears their errors", Overdue, async (it) => {
+  await world.finish(new (world.part("move/departure").Departure)(it.match, true).inPlace());
+  await world.pass(6_000);
+  assert.deepEqual(it.room.errors, ["late", "late"]);
+});
+
+const SET_UP = [];
+
+class Plugged extends Duel {
+  plugins = { log: { onCreate: () => void SET_UP.push("plugin") } };
+
+  onCreate() {
+    SET_UP.push("room");
+  }
+}
+
+scene("the onCreate of a plugin runs once", Plugged, async () => {
+  assert.deepEqual(SET_UP, process.argv[2] === "0.17" ? ["room"] : ["plugin", "room"]);
+});
+
 scene("a client that answers a move's close frame with another code stays", Duel, async (it) => {
   const { socket } = it.drops.link;
   socket.close = socket.close.bind(socket, 1000);

@@ -24,15 +24,18 @@ function stepsAside(core) {
  * Constructs an instance of a movable class as an ordinary room, which never moves. Its `onCreate` gets the same
  * arguments as in production.
  *
+ * @param {import("../../internals/colyseus/core.cjs").Internals} internals
  * @param {Function} Game the game's own class
  * @param {unknown[]} words the arguments of its constructor
  * @param {Function} Class the class that Colyseus constructs
  */
-function plainRoom(Game, words, Class) {
+function plainRoom(internals, Game, words, Class) {
   const room = Reflect.construct(Game, words, Class);
-  const field = Object.hasOwn(room, "onCreate") && room.onCreate;
-  room.onCreate = (/** @type {unknown} */ options) =>
-    (field || Object.getPrototypeOf(room).onCreate)?.call(room, options, { restored: false });
+  internals.aroundSetUp(room, (setUp) => {
+    setUp();
+    const { onCreate } = room;
+    room.onCreate = (/** @type {unknown} */ options) => onCreate?.call(room, options, { restored: false });
+  });
   return room;
 }
 

@@ -62,22 +62,23 @@ function movableClass(internals, plan, fleetOf) {
     /** @param {any[]} words */
     // @ts-ignore: `Reflect.construct` takes the place of `super`, so that the game's constructor runs in the room's scope
     constructor(...words) {
-      if (stepsAside(internals.core)) return plainRoom(Game, words, new.target);
+      if (stepsAside(internals.core)) return plainRoom(internals, Game, words, new.target);
       const activity = new Activity(internals);
       const room = scopes.run(activity.scope, () => activity.guard(() => Reflect.construct(Game, words, new.target)));
       activity.watch(room);
-      const field = Object.hasOwn(room, "onCreate") && room.onCreate;
-      room.onCreate = async (/** @type {unknown} */ options) => {
-        const match = new Match(fleetOf(), activity, plan);
-        matches.set(room, match);
-        // Look `onCreate` up at call time, because plugins replace it on the prototype after the first room is
-        // constructed.
-        await match.create(
-          options,
-          (...given) => (field || Object.getPrototypeOf(room).onCreate)?.apply(room, given),
-          () => intercept(match),
-        );
-      };
+      internals.aroundSetUp(room, (setUp) => {
+        activity.withoutClockWrappers(setUp);
+        const { onCreate } = room;
+        room.onCreate = async (/** @type {unknown} */ options) => {
+          const match = new Match(fleetOf(), activity, plan);
+          matches.set(room, match);
+          await match.create(
+            options,
+            (...given) => onCreate?.apply(room, given),
+            () => intercept(match),
+          );
+        };
+      });
       return room;
     }
   }

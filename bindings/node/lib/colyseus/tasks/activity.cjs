@@ -27,6 +27,7 @@ const { TASKS, taskOf } = require("./tasks.cjs");
 const { errorCount, noteError } = require("./uncaught-errors.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
+const CLOCK_STARTERS = ["setTimeout", "setInterval"];
 const SWEEP_MIN = 64;
 /** The maximum number of tracked async calls, so that promises that never settle cannot leak memory. */
 const WORK_MAX = 10_000;
@@ -53,6 +54,8 @@ class Activity {
   timedMethods = new Set();
   /** @type {Set<Work>} */
   #work = new Set();
+  /** Some methods that start tasks call each other. This keeps the nested call from creating a second task. */
+  #isStarting = false;
   foreignTimers = new ForeignTimers();
   clocks = new Clocks();
   callClock = new CallClock();
@@ -121,26 +124,9 @@ class Activity {
   watch(room) {
     this.room = room;
     const { clock } = room;
-    let isInside = false;
-    /** @param {any} holder @param {string} name @param {(...words: any[]) => unknown} start */
-    const replace = (holder, name, start) => {
-      const original = holder[name]?.bind(holder);
-      if (!original) return;
-      // Some of these methods call each other. `isInside` keeps the nested call from creating a second task.
-      this.original[name] = (/** @type {any[]} */ ...words) => {
-        isInside = true;
-        try {
-          return original(...words);
-        } finally {
-          isInside = false;
-        }
-      };
-      holder[name] = (/** @type {any[]} */ ...words) => (isInside ? original(...words) : start(...words));
-    };
-    for (const name of ["setTimeout", "setInterval"])
-      replace(clock, name, (callback, ms, ...args) => this.start("clock timer", [name, ms], callback, args).handle);
+    this.#wrapClock();
     for (const name of ["setSimulationInterval", "setTimestep", "setFixedTimestep"]) {
-      replace(
+      this.#wrapStarter(
         room,
         name,
         (callback, ...rest) =>
@@ -148,7 +134,7 @@ class Activity {
       );
     }
     for (const name of ["onMessage", "onMessageBytes"]) {
-      replace(
+      this.#wrapStarter(
         room,
         name,
         (type, first, second) =>
@@ -168,6 +154,42 @@ class Activity {
     };
     if (maySleep) this.sleeper = new Sleeper(this);
     this.inbox.watch(room);
+  }
+
+  /**
+   * Runs `change`, which may wrap the clock's methods. The wrappers of this class stay the outermost ones, because they
+   * must see the game's own callbacks.
+   *
+   * @param {() => void} change
+   */
+  withoutClockWrappers(change) {
+    for (const name of CLOCK_STARTERS) Reflect.set(this.room.clock, name, this.original[name]);
+    change();
+    this.#wrapClock();
+  }
+
+  #wrapClock() {
+    for (const name of CLOCK_STARTERS)
+      this.#wrapStarter(
+        this.room.clock,
+        name,
+        (callback, ms, ...args) => this.start("clock timer", [name, ms], callback, args).handle,
+      );
+  }
+
+  /** Replaces a method that starts a task. @param {any} holder @param {string} name @param {(...words: any[]) => unknown} start */
+  #wrapStarter(holder, name, start) {
+    const original = holder[name]?.bind(holder);
+    if (!original) return;
+    this.original[name] = (/** @type {any[]} */ ...words) => {
+      this.#isStarting = true;
+      try {
+        return original(...words);
+      } finally {
+        this.#isStarting = false;
+      }
+    };
+    holder[name] = (/** @type {any[]} */ ...words) => (this.#isStarting ? original(...words) : start(...words));
   }
 
   /** Starts tracking a clock timer that the room's constructor started before `watch` ran. @param {any} delayed */

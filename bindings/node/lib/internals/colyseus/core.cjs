@@ -56,6 +56,9 @@ const CLIENT_FIELDS = new Set([
   "_reckonBaseline",
   "_lastInputReceivedAt",
   "_receivedInputCount",
+  "_hasMalformedInput",
+  "_writeWindow",
+  "_inWindow",
 ]);
 /** The built-in room methods with side effects, which must be intercepted while a room moves. */
 const REMOTE_METHODS = /** @type {const} */ ([
@@ -191,8 +194,8 @@ class Internals {
   }
 
   /**
-   * Defines the global `WebSocket` if Colyseus needs it and Node.js, before version 22, lacks it. Colyseus reads it in
-   * each reconnection, and would end the connection.
+   * Defines the global `WebSocket` if Colyseus needs it and the runtime lacks it. Colyseus reads it in each
+   * reconnection, and would end the connection.
    *
    * @param {any} transport a `WebSocketTransport`
    */
@@ -258,6 +261,18 @@ class Internals {
       begin();
       return init.call(this);
     };
+  }
+
+  /**
+   * Lets `run` act before and after Colyseus sets up a constructed room. In that step, Colyseus may wrap the room's own
+   * hooks and its clock, for plugins and for `onUncaughtException`. It must find only the game's functions there.
+   *
+   * @param {Room} room
+   * @param {(setUp: () => void) => void} run
+   */
+  aroundSetUp(room, run) {
+    const init = room["__init"];
+    room["__init"] = () => run(() => init.call(room));
   }
 
   /**
