@@ -142,6 +142,7 @@ class Departure {
     const sockets = [...room.clients]
       .filter((client) => !seats.absentPlayers.waitingFor(client.reconnectionToken))
       .map((client) => client.ref);
+    leaves.closeLeaving();
     for (const socket of sockets) socket.close(MAY_RECONNECT);
     await until(() => sockets.every((socket) => socket.readyState === CLOSED), waitMs, 5);
     return { ...activity.inbox.tail(), leaves: leaves.untold(), receipts: this.#receipts };

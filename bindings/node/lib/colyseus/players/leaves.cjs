@@ -47,7 +47,7 @@ class Leaves {
   /**
    * The leaves that Colyseus has not heard of yet. Those with `begin` wait for the cluster, and the others for a pause.
    *
-   * @type {Map<Client, { code: number, isClosed: boolean, begin?: () => void }>}
+   * @type {Map<Client, { code: number, isClosed: boolean, isAsked?: boolean, begin?: () => void }>}
    */
   #waiting = new Map();
   /** The clients whose `onDrop` or `onLeave` has not ended. @type {Set<Client>} */
@@ -118,6 +118,15 @@ class Leaves {
     return [...this.#running].some((client) => !this.seats.isKept(client));
   }
 
+  /** Closes the connections of the players who wait for their own leave. Their clients would not follow a move. */
+  closeLeaving() {
+    for (const [{ ref }, waiting] of this.#waiting) {
+      if (!waiting.isAsked) continue;
+      waiting.isClosed = true;
+      ref.close(CONSENTED);
+    }
+  }
+
   /** Returns the connections that were closed on purpose, for the next owner. @returns {Array<[string, number]>} */
   untold() {
     return [...this.#waiting]
@@ -149,7 +158,12 @@ class Leaves {
       const isClosed = client.readyState === CLOSED;
       // If the room moves first, its next owner closes the connection. `WITH_ERROR` may precede a page reload.
       if (!isClosed && code >= CONSENTED && code !== WITH_ERROR) client.ref.closing ??= [code];
-      this.#waiting.set(client, { code: this.#codeFor(client, code), isClosed, begin });
+      this.#waiting.set(client, {
+        code: this.#codeFor(client, code),
+        isClosed,
+        isAsked: this.#asking === client,
+        begin,
+      });
       outside(() => ownership.prove().then(begin));
     });
   }
