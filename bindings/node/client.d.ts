@@ -80,7 +80,8 @@
  *   `max_enqueued_messages` in the native SDK. After a move, the queued messages do not count against
  *   `maxMessagesPerSecond`. A newer message can overtake them, so number your inputs if their order matters.
  * - It does not queue requests, the input channel of Colyseus 0.18, or `room.leave()`. If a player quits between
- *   `onDrop` and `onReconnect`, call `leave()` again in `onReconnect`.
+ *   `onDrop` and `onReconnect`, the room hears of it only when the seat expires. Older SDKs reconnect anyway, so call
+ *   `leave()` again in `onReconnect`.
  * - It does not reconnect in the first 5 s after its join (`room.reconnection.minUptime`). A deploy waits for such
  *   players, but a crash loses them.
  * - It stops trying after about a minute, so a game that is down for longer loses its players.

@@ -173,6 +173,15 @@
       reconnection.enqueuedMessages.forEach(push);
       reconnection.enqueuedMessages = Object.assign([], { push });
       if (room.sendRequest) this.keepRequests();
+      const { leave } = room;
+      // The SDK stops reconnecting once the game leaves, which would lose the inputs that the room lacks.
+      room.leave = (isConsented = true) =>
+        isConsented && !this.isOver
+          ? new Promise((resolve) => {
+              room.onLeave(resolve);
+              this.take(Uint8Array.of(LEAVE));
+            })
+          : leave.call(room, isConsented);
       room.onLeave(() => {
         clearTimeout(this.timer);
         this.isOver = true;
