@@ -56,7 +56,8 @@ for (const [who, gracefullyShutdown, events] of [
     const { game, ask, open } = await start(t, { gracefullyShutdown }, events);
     if (who === "a tracker") await ask("track");
     const bystander = await play(t, game, "counter");
-    for (const place of gracefullyShutdown ? PLACES : ["handler"]) {
+    // Colyseus catches the errors of message handlers itself.
+    for (const place of gracefullyShutdown ? PLACES.filter((place) => place !== "handler") : ["timer"]) {
       for (const way of ["throw", "reject text"]) {
         const room = await open("Faulty");
         await room.move();
