@@ -15,7 +15,7 @@ function write(path, text) {
 
 async function tsc(folder, module) {
   // Checking would need the types of Colyseus, which take seconds to read.
-  const unchecked = { noCheck: true, noLib: true, noResolve: true, types: [] };
+  const unchecked = { noCheck: true, noResolve: true, types: [] };
   const compilerOptions = { ...OPTIONS, ...unchecked, module, rootDir: "src", outDir: "dist" };
   const project = join(folder, "tsconfig.build.json");
   write(project, JSON.stringify({ compilerOptions, include: ["src"] }));
