@@ -3,6 +3,8 @@
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { describe, test } from "node:test";
+import { OlderClient } from "../lib/colyseus/state/older-client.cjs";
+import { Shape } from "../lib/colyseus/state/shape.cjs";
 import { Table, load, plain } from "./colyseus/catch-up-rig.mjs";
 
 const { SEED, SEEDS = 15 } = process.env;
@@ -456,6 +458,46 @@ for (const line of ["0.17", "0.18"]) {
       });
       game.comeBack();
       game.checkListeners();
+    });
+
+    /** Returns a schema class. `tags` has the tag of each field that needs a view. */
+    function define(fields, tags = {}) {
+      class Part extends kit.schema.Schema {}
+      for (const [name, type] of Object.entries(fields)) kit.schema.type(type)(Part.prototype, name);
+      for (const [name, tag] of Object.entries(tags)) kit.schema.view(tag)(Part.prototype, name);
+      return Part;
+    }
+
+    /** Connects a client without listeners, which has joined when the state's class was `Old`. */
+    function watch(table, view, Old) {
+      const decoder = kit.schema.Reflection.decode(
+        (Old ? new Table(kit, { State: Old }, new Old()) : table)._serializer.handshake(),
+      );
+      const receiver = { raw: (bytes) => decoder.decode(Buffer.from(bytes), { offset: 1 }) };
+      const client = Object.assign(Object.create(receiver), { view, state: kit.core.ClientState.JOINED });
+      if (Old)
+        new OlderClient(kit.internals, table, table.shape, Shape.of(kit.internals.trees, Old).description).serve(
+          client,
+        );
+      client.raw(table._serializer.getFullState(client));
+      table.clients.push(client);
+      return () => decoder.state.toJSON();
+    }
+
+    test("sees the same tagged fields after a move, also one that its view shows for the sake of a child", (t) => {
+      if (!("isFieldOpen" in kit.schema.StateView.prototype)) return t.skip("this version shows no such field");
+      const Card = define({ rank: "number" });
+      const Seat = define({ coins: "number", trump: Card, plan: "number" }, { coins: 1, trump: 2, plan: 4 });
+      const State = define({ seat: Seat });
+      const seat = new Seat().assign({ coins: 3, trump: new Card().assign({ rank: 7 }), plan: 5 });
+      const table = new Table(kit, { State }, new State().assign({ seat }));
+      table.view.add(seat, 1);
+      table.view.add(seat.trump);
+      table.broadcastPatch();
+      const before = watch(table, table.view)();
+      const moved = table.save(false)();
+      assert.deepEqual(watch(moved, moved.view)(), before);
+      assert.deepEqual([before.seat.coins, before.seat.plan], [3, undefined]);
     });
   });
 }

@@ -22,7 +22,16 @@ const COLLECTIONS = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", 
 
 /** @typedef {any} Ref A schema object or collection. */
 /** @typedef {{ Class: Function, own: Set<string>, names: string[], keys: string[] }} OwnKeys */
-/** @typedef {{ iterable: boolean, items: number[], visible: number[], tags: Array<[number, number]>, subscribed: number[] }} SavedView */
+/**
+ * @typedef {object} SavedView
+ * @property {boolean} iterable
+ * @property {number[]} items
+ * @property {number[]} visible
+ * @property {Array<[number, number]>} tags
+ * @property {number[]} subscribed
+ * @property {Array<[number, string]>} [opened] the tagged fields that it shows without their tag, because it has been
+ *   given an object in them. Each has the id of its object, and its name, since a release may change its index.
+ */
 
 /** @param {string[]} left @param {string[]} right */
 function areSame(left, right) {
@@ -79,6 +88,7 @@ class Trees {
           ? ["visible"]
           : ["_bindRoot", "isVisible", "markVisible", "addTag", "hasTagOnTree", "isSubscribed", "_setSubscribed"],
       ],
+      [new schema.StateView(), "isFieldOpen" in schema.StateView.prototype ? ["_openField", "_slot", "_bit"] : []],
     ];
   }
 
@@ -398,7 +408,12 @@ class Trees {
       } else {
         if (view.isVisible(tree)) saved.visible.push(id);
         if (view.isSubscribed(tree)) saved.subscribed.push(id);
-        for (const tag of tree.tagViews?.keys() ?? []) if (view.hasTagOnTree(tree, tag)) tags |= tag;
+        // A key is a tag, or the complement of the index of an opened field.
+        for (const [key, views] of tree.tagViews ?? []) {
+          if (key > 0) tags |= view.hasTagOnTree(tree, key) ? key : 0;
+          else if (views[view._slot] & view._bit)
+            (saved.opened ??= []).push([id, this.fieldsOf(tree.ref.constructor)[~key].name]);
+        }
       }
       if (tags !== 0) saved.tags.push([id, tags]);
     }
@@ -412,7 +427,8 @@ class Trees {
    * @param {Ref} state
    * @param {SavedView} saved
    */
-  restoreView(state, { iterable, items, visible, tags, subscribed }, view = new this.schema.StateView(iterable)) {
+  restoreView(state, saved, view = new this.schema.StateView(saved.iterable)) {
+    const { items, visible, tags, subscribed, opened = [] } = saved;
     const root = this.#root(state);
     const trees = root.changeTrees;
     for (const id of items) if (trees[id]) view.items.push(trees[id].ref);
@@ -424,6 +440,10 @@ class Trees {
       for (const id of visible) view.markVisible(trees[id]);
       for (const [id, mask] of tags) view.addTag(trees[id], mask);
       for (const id of subscribed) view._setSubscribed(trees[id]);
+      for (const [id, name] of opened) {
+        const field = trees[id] && this.fieldsOf(trees[id].ref.constructor).find((one) => one?.name === name);
+        if (field) view._openField?.(trees[id], field.index);
+      }
     }
     return view;
   }
