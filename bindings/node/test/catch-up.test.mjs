@@ -499,5 +499,19 @@ for (const line of ["0.17", "0.18"]) {
       assert.deepEqual(watch(moved, moved.view)(), before);
       assert.deepEqual([before.seat.coins, before.seat.plan], [3, undefined]);
     });
+
+    test("of an older release leaves the patches of the other players intact", () => {
+      const Card = define({ rank: "number" });
+      const fields = { title: "string", round: "number", secret: "number", best: Card };
+      const [Old, State] = [define(fields, { secret: 1 }), define({ ...fields, spare: Card }, { secret: 1 })];
+      const state = new State().assign({ title: "duel", round: 1, secret: 1, spare: new Card().assign({ rank: 7 }) });
+      const table = new Table(kit, { State }, state);
+      table.broadcastPatch();
+      // The older client is served between two others, in whichever direction Colyseus goes.
+      const looks = [undefined, Old, undefined].map((Class) => watch(table, new kit.schema.StateView(), Class));
+      state.assign({ round: 2, best: state.spare });
+      table.broadcastPatch();
+      for (const look of looks) assert.deepEqual([look().round, look().best], [2, { rank: 7 }]);
+    });
   });
 }

@@ -6,6 +6,7 @@
 "use strict";
 
 const { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, sectionsOf } = require("../../internals/colyseus/patches.cjs");
+const { wholeStateDuringPatch } = require("../../internals/colyseus/state-frames.cjs");
 
 const CODE_MASK = 31;
 const TIMED = 128;
@@ -121,10 +122,9 @@ class OlderClient {
         .filter((id) => !ranks.has(id)),
     );
     const kept = sections.filter(({ id }) => ranks.has(id) && !shown.has(id));
-    const added =
-      shown.size > 0
-        ? sectionsOf(internals.trees, room.state, internals.wholeState(room, client)).filter(({ id }) => shown.has(id))
-        : [];
+    const whole =
+      shown.size > 0 ? sectionsOf(internals.trees, room.state, wholeStateDuringPatch(internals, room, client)) : [];
+    const added = whole.filter(({ id }) => shown.has(id));
     return [...kept, ...added].sort((a, b) => Number(ranks.get(a.id)) - Number(ranks.get(b.id)));
   }
 
