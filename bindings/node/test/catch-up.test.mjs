@@ -513,5 +513,19 @@ for (const line of ["0.17", "0.18"]) {
       table.broadcastPatch();
       for (const look of looks) assert.deepEqual([look().round, look().best], [2, { rank: 7 }]);
     });
+
+    test("of an older release gets a new object in the field whose operation looks like a type id", () => {
+      const Card = define({ rank: "number" });
+      const fillers = Object.fromEntries(Array.from({ length: 20 }, (_, at) => [`filler${at}`, "number"]));
+      const fields = { ...fillers, left: Card, right: Card };
+      const [Old, State] = [define(fields), define({ added: "number", ...fields })];
+      const cards = (rank) => ({ left: new Card().assign({ rank }), right: new Card().assign({ rank }) });
+      const table = new Table(kit, { State }, new State().assign(cards(1)));
+      table.broadcastPatch();
+      const look = watch(table, undefined, Old);
+      table.state.assign(cards(2));
+      table.broadcastPatch();
+      assert.deepEqual(look(), { left: { rank: 2 }, right: { rank: 2 } });
+    });
   });
 }

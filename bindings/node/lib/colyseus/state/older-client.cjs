@@ -167,6 +167,8 @@ class OlderClient {
     for (const { id, operations } of this.translate(client, sections, isWhole)) {
       put(SWITCH_TO_STRUCTURE, id);
       for (const { bytes: own, subclass } of operations) {
+        // After an object's id, the decoder would take the byte `TYPE_ID` for the start of a type id.
+        if (own[0] === TYPE_ID) put(SWITCH_TO_STRUCTURE, id);
         for (const byte of own) out.push(byte);
         if (subclass !== undefined) put(TYPE_ID, subclass);
       }
