@@ -565,6 +565,8 @@ await play("a page that is reloaded during a move gets its seat", RelayRoom, {},
 });
 
 for (const where of ["loop", "timer", "handler", "promise", "immediate"]) {
+  // Colyseus 0.18 catches the errors of message handlers itself, so they end no room.
+  if (where === "handler" && process.env.QUORATE_TEST_COLYSEUS !== "0.17") continue;
   await play(
     `an exception in a restored room's ${where} ends only that room`,
     class extends Room {
