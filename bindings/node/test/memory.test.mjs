@@ -51,7 +51,10 @@ test("full processes with 400 MB each survive, restart, and take in a new one", 
   const [dataMax, folder] = [400_000_000, place()];
   // Only the full tier fills the default limit, which takes a minute in a debug build.
   const options = process.env.QUICK_TESTS === "1" ? { config: '[cluster]\nstate_max = "16 MiB"' } : {};
-  const start = (count) => meeting(t, folder, Array(count).fill(options), dataMax);
+  // The limit counts the 512 MiB that V8 reserves for compiled code, and no flag makes that smaller. Without a compiler
+  // it reserves none, so the limit is memory that the process can use.
+  const env = { NODE_OPTIONS: `${process.env.NODE_OPTIONS ?? ""} --jitless` };
+  const start = (count) => meeting(t, folder, Array(count).fill(options), dataMax, env);
   const usage = async (member) => {
     await member.call("node.command", "DBSIZE");
     const { state_bytes, state_max_bytes } = await member.call("node.status");
