@@ -183,15 +183,42 @@ test("each built-in value moves exactly or is refused", LONG, () => {
   );
 });
 
+function holding(value) {
+  given.first = undefined;
+  const side = create(gameWith(undefined), ["globalThis.given"]);
+  side.self.value = value;
+  return side;
+}
+
+test("a small Buffer makes a small save without its neighbours, whatever size the pool has", (t) => {
+  const { poolSize } = Buffer;
+  t.after(() => (Buffer.poolSize = poolSize));
+  const base = save(holding(0)).length;
+  const all = [poolSize, 2 * poolSize].map((size) => {
+    Buffer.poolSize = size;
+    const { buffer } = Buffer.from("a");
+    while (Buffer.allocUnsafe(1_000).buffer === buffer);
+    const [own, neighbour] = [Buffer.from("abc"), Buffer.from("a password")];
+    assert.equal(own.buffer, neighbour.buffer);
+    return own;
+  });
+  for (const own of all) {
+    const bytes = save(holding(own));
+    assert.ok(bytes.length < base + 500, `${bytes.length} bytes`);
+    assert.equal(bytes.includes("a password"), false);
+    assert.deepEqual(move(holding(own)).self.value, own);
+  }
+});
+
 test("a pooled Buffer is refused beside a view of its bytes, and so is a subclass with the name of its base", () => {
-  const holding = (value) => {
-    const side = create(gameWith(undefined), ["globalThis.given"]);
-    side.self.value = value;
-    return side;
-  };
   const bytes = Buffer.from("abc");
   const parts = [bytes.subarray(0, 1), bytes.subarray(1)];
   assert.deepEqual(move(holding(parts)).self.value, parts);
   assert.throws(() => save(holding([bytes, parts[1]])), /overlaps/);
+  const views = [DataView, Uint8Array].map((View) => new View(bytes.buffer, bytes.byteOffset, bytes.length));
+  assert.throws(() => save(holding([bytes, views[0]])), /overlaps/);
+  assert.throws(() => save(holding([views[1], bytes])), /overlaps/);
+  const [first, second] = move(holding(views)).self.value;
+  assert.equal(first.buffer, second.buffer);
   assert.throws(() => save(holding(new (class RegExp extends globalThis.RegExp {})("a"))), /leaveOut/);
 });

@@ -2,7 +2,7 @@
 "use strict";
 
 const { inspect, types } = require("node:util");
-const { isMarkedAsUntransferable } = /** @type {any} */ (require("node:worker_threads"));
+const { isPool } = require("../../internals/node/buffers.cjs");
 const { isBareArray } = require("../../internals/node/hidden-classes.cjs");
 const { hiddenOf } = require("../../internals/node/inspector.cjs");
 const { hasIdentity } = require("../reflect/values.cjs");
@@ -55,6 +55,8 @@ const [sizeOfMap, sizeOfSet] = [Map, Set].map(
   ({ prototype }) => /** @type {() => number} */ (Object.getOwnPropertyDescriptor(prototype, "size")?.get),
 );
 
+/** How a byte of a pool is saved: in the copy of a Buffer, or with the whole pool. */
+const [COPIED, SHARED] = [1, 2];
 const LONG_ARRAY = 128;
 const WASM_PAGE_BYTES = 65_536;
 const ONLY_FIELDS = {
@@ -98,19 +100,26 @@ function isDense(array) {
 }
 
 /** Returns whether a view is a slice of Node.js' shared pool, whose rest is unrelated data. @param {ArrayBufferView} view */
-const isPooled = (view) =>
-  Buffer.isBuffer(view) &&
-  view.buffer.byteLength === Buffer.poolSize &&
-  (isMarkedAsUntransferable?.(view.buffer) ?? types.isArrayBuffer(view.buffer));
+const isPooled = (view) => Buffer.isBuffer(view) && isPool(view.buffer);
 
-/** Saves such a slice as a copy, unless the room has another view of the same bytes. @param {Buffer} view @param {import("./writer.cjs").Writer} writer */
-function writePooled(view, writer) {
+/**
+ * Notes the bytes of a pool that a view has. A Buffer is saved as a copy, so it must not share them with another view.
+ *
+ * @param {ArrayBufferView} view
+ * @param {import("./writer.cjs").Writer} writer
+ */
+function claimInPool(view, writer) {
+  const { buffer, byteOffset, byteLength } = view;
+  const isCopied = Buffer.isBuffer(view);
   // A scan has no memos. It needs none, because a view never changes its place.
-  const taken = writer.memo?.(view.buffer, () => new Uint8Array(Buffer.poolSize));
-  const own = taken?.subarray(view.byteOffset, view.byteOffset + view.length);
-  if (own?.includes(1)) writer.refuse("is a small Buffer that overlaps another", "Copy it with Buffer.from");
-  own?.fill(1);
-  return writer.putBytes(view.subarray());
+  const taken = writer.memo?.(buffer, () => new Uint8Array(buffer.byteLength));
+  const own = taken?.subarray(byteOffset, byteOffset + byteLength);
+  if (own?.includes(COPIED) || (isCopied && own?.includes(SHARED)))
+    writer.refuse(
+      isCopied ? "is a small Buffer that overlaps another" : "overlaps a small Buffer",
+      "Copy it with Buffer.from, or make the Buffer with Buffer.alloc",
+    );
+  own?.fill(isCopied ? COPIED : SHARED);
 }
 
 /** Returns the fields that a view has beside its elements. @param {any} view */
@@ -267,7 +276,8 @@ const KINDS = [
     isFinal: true,
     keys: fieldsOfView,
     write(view, writer) {
-      if (isPooled(view)) return writePooled(view, writer);
+      if (isPool(view.buffer)) claimInPool(view, writer);
+      if (isPooled(view)) return writer.putBytes(/** @type {Buffer} */ (view).subarray());
       const type = VIEWS.findIndex(({ name }) => name === view.constructor.name);
       return [type, writer.put(view.buffer, "buffer"), view.byteOffset, view.length ?? view.byteLength];
     },

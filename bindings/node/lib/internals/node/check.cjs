@@ -14,6 +14,7 @@
 // http.cjs       emit and listen of the game's server          answer before its listeners; prepare before it opens
 // stack.cjs      Error.prepareStackTrace, during one call      tell whose code calls
 // inspector.cjs  V8's internal properties                      read closures and private fields
+// buffers.cjs    the mark and the size of a pool               save a small Buffer without its neighbours
 // v8-format.cjs  the bytes of v8.serialize                     write a save without copying the room first
 //
 // The inspector is opened and checked only for movable rooms. Without it, such a room reports that it cannot move.
