@@ -50,8 +50,12 @@ export function crossCheck({ classes, origin, host, roots }) {
 }
 
 export function move(side, Game = side.self.constructor) {
-  const next = create(Game, side.host.leaveOut);
-  const reader = new Reader(next.classes, next.origin, next.host, deserialize(save(side)).graph);
+  return restore(create(Game, side.host.leaveOut), save(side));
+}
+
+/** Restores a save into a room that has just been created. */
+export function restore(next, bytes) {
+  const reader = new Reader(next.classes, next.origin, next.host, deserialize(bytes).graph);
   const found = misfits(reader, reader.read(), true);
   if (found.length > 0) throw new Error(found.map(({ message }) => message).join("; "));
   return next;

@@ -10,6 +10,7 @@
 const { posix } = require("node:path");
 const { types } = require("node:util");
 const { firstScopesOf, loadedScripts, scriptOf } = require("../../internals/node/inspector.cjs");
+const { onceWrapper } = require("../../internals/node/once.cjs");
 const { labelOf } = require("./origin.cjs");
 const { methodsOf, textOf } = require("../reflect/source.cjs");
 const { hasIdentity, listAt } = require("../reflect/values.cjs");
@@ -83,6 +84,8 @@ class Identities {
 
   /** Returns the file in which a function is written, or that of the first code that uses a constant. @param {any} value */
   #fileOf(value) {
+    // It stands for a function of Node.js 22, so its own file must not count against a match there.
+    if (value === onceWrapper) return ".";
     const user = this.program.routes.get(value)?.find((route) => route.user)?.user;
     const script = typeof value === "function" ? scriptOf(firstScopesOf(value).location?.scriptId ?? "") : user?.script;
     return script ? this.#relative(script.url) : ".";
@@ -259,6 +262,7 @@ class Identities {
     const found = [...new Set(votes)];
     if (found.length !== 1 || file === "." || this.#fileOf(found[0]) === file || this.contentOf(found[0]) === content)
       return found;
+    if (found[0] === onceWrapper) return found;
     // The wrapper of a room's method is this package's code, whose text and file change with its version.
     if (this.program.routes.get(found[0])?.some(({ role }) => role?.startsWith("method "))) return found;
     // Only the name matches; the content and the file differ. If the original file is still loaded, assume an unrelated

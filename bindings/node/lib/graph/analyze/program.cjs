@@ -12,7 +12,8 @@ const { EventEmitter } = require("node:events");
 const { types } = require("node:util");
 const { inspectAll } = require("../reflect/declarations.cjs");
 const { Home } = require("../reflect/home.cjs");
-const { firstScopesOf, partsOfBound, scopeWith, scopesOf, scriptOf } = require("../../internals/node/inspector.cjs");
+const { firstScopesOf, scopeWith, scopesOf, scriptOf } = require("../../internals/node/inspector.cjs");
+const { onceTarget } = require("../../internals/node/once.cjs");
 const { packageOfFile } = require("../reflect/packages.cjs");
 const { digestOf, isNative, methodsOf, textOf } = require("../reflect/source.cjs");
 const { StartValues } = require("../reflect/start-values.cjs");
@@ -159,8 +160,7 @@ class Program {
     for (const [name, method] of methodsOf(console)) this.#name(method, `console.${name}`, "");
     for (const symbol of [Symbol.iterator, Symbol.toStringTag, ...Object.getOwnPropertySymbols(new EventEmitter())])
       this.#name(symbol, String(symbol), "");
-    const [once] = partsOfBound(new EventEmitter().once("", () => {}).rawListeners("")[0]) ?? [];
-    if (once) this.#name(once, "global once", "");
+    this.#name(onceTarget(), "global once", "");
     for (const [value, role] of this.names) this.#route(value, { role });
     for (const [name, value, role = name] of roots) this.#add(value, name, "", 1, { role });
     for (const search of this.#queue) {

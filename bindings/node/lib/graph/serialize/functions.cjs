@@ -9,6 +9,7 @@
 "use strict";
 
 const { canInspect, partsOfBound, partsOfEachBound } = require("../../internals/node/inspector.cjs");
+const { looksLikeOnce, onceWrapper, statesOfEach } = require("../../internals/node/once.cjs");
 const { findClosure, findEdited } = require("../analyze/closure-site.cjs");
 const { isNative, textOf } = require("../reflect/source.cjs");
 
@@ -40,13 +41,33 @@ const bounds = new WeakMap();
 
 /**
  * Returns `[target, this, ...args]` for a bound function, `[]` for another native function, and otherwise undefined.
+ * A closure of `EventEmitter.once` counts as a function that is bound to a copy of its state.
  *
  * @param {Function} callback
  */
 function boundOf(callback) {
-  if (!bounds.has(callback))
-    bounds.set(callback, isNative(textOf(callback)) ? (partsOfBound(callback) ?? []) : undefined);
+  if (bounds.has(callback)) return bounds.get(callback);
+  if (looksLikeOnce(callback)) inspectOnce([callback]);
+  else bounds.set(callback, isNative(textOf(callback)) ? (partsOfBound(callback) ?? []) : undefined);
   return bounds.get(callback);
+}
+
+/** Returns whether a function is a closure of `once`, which a change to the copy of its state does not affect. @param {Function} callback */
+const isOnceClosure = (callback) => boundOf(callback)?.[0] === onceWrapper && looksLikeOnce(callback);
+
+/** Returns whether a value is such a closure, and its state is unknown or may have changed. @param {any} value */
+function mayHaveFired(value) {
+  if (typeof value !== "function") return false;
+  return bounds.has(value) ? isOnceClosure(value) && !bounds.get(value)?.[1].fired : looksLikeOnce(value);
+}
+
+/** Copies the states of closures of `once`, or updates the copies. @param {Function[]} callbacks */
+function inspectOnce(callbacks) {
+  statesOfEach(callbacks).forEach((state, at) => {
+    const known = bounds.get(callbacks[at]);
+    if (known) known[1].fired = state?.fired;
+    else bounds.set(callbacks[at], state && [onceWrapper, state]);
+  });
 }
 
 /**
@@ -60,6 +81,7 @@ function uninspected(values, { closures, program }) {
   const found = new Set();
   for (const value of values) {
     if (typeof value !== "function" || program.names.has(value) || bounds.get(value)) continue;
+    if (!bounds.has(value) && looksLikeOnce(value) && boundOf(value)) continue;
     if (!bounds.has(value) && !isNative(textOf(value))) bounds.set(value, undefined);
     if (!bounds.has(value) || !closures.cached(value)) found.add(value);
   }
@@ -74,6 +96,8 @@ function uninspected(values, { closures, program }) {
  */
 function inspectAll(values, classes) {
   const { closures } = classes;
+  const wrappers = /** @type {Function[]} */ (values.filter(mayHaveFired));
+  while (wrappers.length > 0) inspectOnce(wrappers.splice(0, BATCH_MAX));
   const callbacks = uninspected(values, classes);
   for (let at = 0; at < callbacks.length; at += BATCH_MAX) {
     const begin = performance.now();
@@ -235,7 +259,7 @@ function versionOf(saved, twin, reader) {
  * @returns {boolean}
  */
 function fits(saved, twin, reader, seen = new Set()) {
-  if (typeof twin !== "function") return false;
+  if (typeof twin !== "function" || isOnceClosure(twin)) return false;
   if (seen.has(saved)) return true;
   seen.add(saved);
   const isSame = (/** @type {any} */ reference, /** @type {any} */ own) => {
@@ -366,6 +390,8 @@ function rebind(callback, reader) {
   const bound = boundOf(callback);
   if (bound) {
     const [target, ...rest] = bound.map((part) => reader.additions.substitute(part));
+    if (isOnceClosure(callback))
+      return Object.assign(target.bind(...rest), { listener: reader.additions.substitute(bound[1].listener) });
     return [target, ...rest].every((part, at) => part === bound[at]) ? callback : target.bind(...rest);
   }
   const closure = reader.classes.closures.describe(callback);

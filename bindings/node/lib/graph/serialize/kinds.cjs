@@ -5,6 +5,7 @@ const { inspect, types } = require("node:util");
 const { isPool } = require("../../internals/node/buffers.cjs");
 const { isBareArray } = require("../../internals/node/hidden-classes.cjs");
 const { hiddenOf } = require("../../internals/node/inspector.cjs");
+const { EMITTING } = require("../../internals/node/listeners.cjs");
 const { hasIdentity } = require("../reflect/values.cjs");
 
 /**
@@ -96,6 +97,7 @@ function isDense(array) {
     return true;
   }
   const keys = ownKeys(array);
+  if (keys.at(-1) === EMITTING) keys.pop();
   return keys.length === array.length + 1 && keys.at(-1) === "length";
 }
 
@@ -166,7 +168,9 @@ const KINDS = [
       return writer.putEach(elements);
     },
     keys: (array, written) =>
-      Array.isArray(written) || isDense(array) ? [] : Reflect.ownKeys(array).filter((key) => key !== "length"),
+      Array.isArray(written) || isDense(array)
+        ? []
+        : Reflect.ownKeys(array).filter((key) => key !== "length" && key !== EMITTING),
     make: blank(Array),
     fill(array, data, reader) {
       array.length = 0;

@@ -13,6 +13,7 @@ const { Facts } = require("../analyze/facts.cjs");
 const { FUNCTION, versionOf } = require("./functions.cjs");
 const { Losses } = require("./missing-code.cjs");
 const { Variables } = require("./captured-variables.cjs");
+const { addCounters, needsCounters } = require("../../internals/node/listeners.cjs");
 const { hasIdentity } = require("../reflect/values.cjs");
 const { identityOf, leftOutOf } = require("./writer.cjs");
 
@@ -421,6 +422,7 @@ class Reader {
     }
     for (const [name, field] of extras.hidden ?? [])
       this.classes.setHidden(value, name[0] === "#" ? name : this.require(name), this.get(field));
+    if (needsCounters(value)) this.later(() => addCounters(value));
     if (extras.lock) LOCKS[extras.lock](value);
   }
 

@@ -14,6 +14,8 @@
 // http.cjs       emit and listen of the game's server          answer before its listeners; prepare before it opens
 // stack.cjs      Error.prepareStackTrace, during one call      tell whose code calls
 // inspector.cjs  V8's internal properties                      read closures and private fields
+// once.cjs       the variables of the wrapper of once          save a listener that fires once
+// listeners.cjs  the counter on a list of listeners            restore an emitter
 // buffers.cjs    the mark and the size of a pool               save a small Buffer without its neighbours
 // v8-format.cjs  the bytes of v8.serialize                     write a save without copying the room first
 //
@@ -29,6 +31,7 @@ const { isMainThread } = require("node:worker_threads");
 const { warn } = require("../../warnings.cjs");
 const { missingMembers } = require("../members.cjs");
 const { canInspect, hiddenOf } = require("./inspector.cjs");
+const { canReadOnce } = require("./once.cjs");
 const { signalHooks } = require("./process.cjs");
 const { currentFrames } = require("./stack.cjs");
 
@@ -60,7 +63,8 @@ function missingOfInspector() {
     [missingOfNode.bind({}), ["[[TargetFunction]]", "[[BoundThis]]", "[[BoundArgs]]"]],
     [Promise.resolve(1), ["[[PromiseState]]", "[[PromiseResult]]"]],
   ];
-  return samples.flatMap(([sample, names]) => missingMembers([hiddenOf(sample, names), names]));
+  const missing = samples.flatMap(([sample, names]) => missingMembers([hiddenOf(sample, names), names]));
+  return missing.length > 0 || canReadOnce() ? missing : ["the known variables of EventEmitter.once"];
 }
 
 /**
