@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
+import { cloneToPieces } from "../lib/graph/serialize/cloner.cjs";
 import { LONG } from "./cluster.mjs";
 import { create, crossCheck, move, save } from "./graph-sides.mjs";
 
@@ -83,6 +84,7 @@ function observe(value) {
   const seen = [
     Object.getPrototypeOf(value)?.constructor,
     Object.isExtensible(value),
+    JSON.isRawJSON(value),
     Object.prototype.toString.call(value),
   ];
   for (let at = value; at && at !== Object.prototype; at = Object.getPrototypeOf(at)) {
@@ -189,6 +191,11 @@ function holding(value) {
   side.self.value = value;
   return side;
 }
+
+test("raw JSON is not taken for a record", () => {
+  assert.throws(() => save(holding(JSON.rawJSON("1"))), /JSON\.rawJSON/);
+  assert.equal(cloneToPieces({ data: JSON.rawJSON("1") }, Infinity), undefined);
+});
 
 test("a small Buffer makes a small save without its neighbours, whatever size the pool has", (t) => {
   const { poolSize } = Buffer;

@@ -22,6 +22,9 @@ function isRecord(value) {
   return prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
+/** Returns whether a value is the result of `JSON.rawJSON`. @type {(value: unknown) => boolean} */
+const isRawJson = Reflect.get(JSON, "isRawJSON") ?? (() => false);
+
 /** Returns the entries of a map, the elements of a list with their positions, or the fields of any other object. @param {any} object @returns {Array<[any, any]>} */
 function entriesOf(object) {
   if (types.isMap(object)) return [...Map.prototype.entries.call(object)];
@@ -69,4 +72,15 @@ function isStartOf(list, names, count) {
   return true;
 }
 
-module.exports = { dataOf, entriesOf, hasIdentity, isCollection, isRecord, isStartOf, kindOf, listAt, savedKindOf };
+module.exports = {
+  dataOf,
+  entriesOf,
+  hasIdentity,
+  isCollection,
+  isRawJson,
+  isRecord,
+  isStartOf,
+  kindOf,
+  listAt,
+  savedKindOf,
+};

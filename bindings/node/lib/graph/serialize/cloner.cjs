@@ -9,6 +9,7 @@ const { deserialize, serialize } = require("node:v8");
 const { isBareArray } = require("../../internals/node/hidden-classes.cjs");
 const { Encoder, canEncode } = require("../../internals/node/v8-format.cjs");
 const { isNative, textOf } = require("../reflect/source.cjs");
+const { isRawJson } = require("../reflect/values.cjs");
 
 /** Data of this depth is read without doubt. Deeper data is better cut into parts, unless a cycle prevents that. */
 const SAFE_DEPTH = 500;
@@ -94,7 +95,7 @@ class Cloner extends Encoder {
         ? this.array(object, object.length, depth)
         : this.giveUp();
     const prototype = Object.getPrototypeOf(object);
-    const isRecord = prototype === null ? !(Symbol.toStringTag in object) : isOrdinary(prototype);
+    const isRecord = prototype === null ? !(Symbol.toStringTag in object || isRawJson(object)) : isOrdinary(prototype);
     return isRecord ? this.record(object, depth) : this.builtIn(object, depth);
   }
 }

@@ -33,7 +33,7 @@ const { INHERITED } = require("./prototypes.cjs");
 const { RowTable, Shared } = require("./row-table.cjs");
 const { Run, nextModelAfter } = require("./runs.cjs");
 const { isLogger, isService, isSingleton } = require("../reflect/services.cjs");
-const { dataOf, hasIdentity, isStartOf } = require("../reflect/values.cjs");
+const { dataOf, hasIdentity, isRawJson, isStartOf } = require("../reflect/values.cjs");
 
 const OBJECTS_MAX = 500_000;
 /** The fewest bytes that V8 writes for a row and the first reference to it. */
@@ -565,7 +565,11 @@ class Writer {
       }
     }
     if (info.privates.length + info.tables.length > 0) (extras ??= {}).hidden = this.#hidden(value, info, isLeftOut);
-    if (!Object.isExtensible(value)) (extras ??= {}).lock = lockOf(value);
+    if (!Object.isExtensible(value)) {
+      // Its prototype does not tell it from a record, but `JSON.stringify` treats it differently.
+      if (isRawJson(value)) this.refuse("is the result of JSON.rawJSON", "Keep its text");
+      (extras ??= {}).lock = lockOf(value);
+    }
     const label = this.#table ? this.#table.labelOf(this.#at) : (origin.labels.get(value) ?? 0);
     if (label && !kind.Base && hasAll(value, origin.records.get(value))) (extras ??= {}).isRecord = true;
     row[0] = this.#layout(info, count);
