@@ -550,3 +550,38 @@ test("a scan finds the changes that replace no reference", () => {
     assert.equal(hasChanged(), true, String(change));
   }
 });
+
+test("a release that gives another type of element to getOrInsert is refused, as with set", () => {
+  const releases = [
+    class Game {
+      scores = new Map();
+      add(id) {
+        return this.scores.getOrInsert(id, []).length;
+      }
+    },
+    class Game {
+      scores = new Map();
+      add(id) {
+        return this.scores.getOrInsertComputed(id, () => new Set()).size;
+      }
+    },
+  ];
+  for (const [Old, Next] of [releases, releases.toReversed()]) {
+    const side = create(Old);
+    side.self.add("a");
+    assert.equal(move(side).self.add("a"), 0);
+    assert.throws(() => move(side, Next), /scores/);
+  }
+});
+
+test("a closure keeps a variable that is declared with using", () => {
+  class Game {
+    arm(count) {
+      using lease = null;
+      this.read = () => [lease, count];
+    }
+  }
+  const side = create(Game);
+  side.self.arm(2);
+  assert.deepEqual(move(side).self.read(), [null, 2]);
+});

@@ -30,6 +30,8 @@ const STARTS_TASK =
   /^(set(Timeout|Interval|SimulationInterval|(Fixed)?Timestep)|after|every|onMessage(Bytes)?|subscribe|on|once|addListener)$/;
 /** These accept a missing timer. */
 const CLEARS_TIMER = /^clear(Timeout|Interval|Immediate)$/;
+/** The methods of a map that take a key and its value. */
+const SETS_KEY = /^(set|getOrInsert(Computed)?)$/;
 const TAG = /^[\w.:-]{1,40}$/;
 
 /** @typedef {import("../reflect/home.cjs").Home} Home */
@@ -116,7 +118,7 @@ function isSent(literal) {
 /** Returns whether a node is a string that is written as a key of a map. @param {Node} node */
 function isKeyOfMap({ value, parent, start }) {
   if (typeof value !== "string" || (parent.arguments ?? parent.elements)?.[0]?.start !== start) return false;
-  return calleeOf(parent) === "set" || (parent.elements && parent.parent?.parent?.callee?.name === "Map");
+  return SETS_KEY.test(calleeOf(parent)) || (parent.elements && parent.parent?.parent?.callee?.name === "Map");
 }
 
 /** Returns the tag for a value, if it is a single word. @param {unknown} value */
@@ -190,7 +192,7 @@ class Collector {
     if (syntax.bindings.has(node)) listAt(this.#mentions, placeOf(home, node)).push(node.name);
     if (callee && STARTS_TASK.test(callee))
       facts.callbacks.push(...node.arguments.flatMap((/** @type {Node} */ one) => callbackOf(home, one) ?? []));
-    if (callee === "set" && node.arguments.length === 2 && store?.name)
+    if (SETS_KEY.test(callee) && node.arguments.length === 2 && store?.name)
       this.#noteKind(home, `key of ${store.name}`, node.arguments[0]);
     if (node.role === "left" && node.computed) this.#noteKind(home, `key of ${nameOf(syntax, node)}`, node.property);
     if (isKeyOfMap(node)) this.#noteNames([node.value]);

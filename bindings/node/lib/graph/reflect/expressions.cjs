@@ -21,8 +21,8 @@ const { contains, enclosing, isFunction } = require("./syntax.cjs");
  * @property {boolean} isUpdate whether it also reads the old value, as `+=` does
  */
 
-const ADDS = new Set(["push", "unshift", "add", "set"]);
-const TAKES = new Set(["get", "at", "pop", "shift", "find", "findLast"]);
+const ADDS = new Set(["push", "unshift", "add", "set", "getOrInsert", "getOrInsertComputed"]);
+const TAKES = new Set(["get", "getOrInsert", "getOrInsertComputed", "at", "pop", "shift", "find", "findLast"]);
 const SELECTS = new Set(["values", "filter", "slice", "sort", "toSorted"]);
 const VISITS = new Set(["forEach", "map", "filter", "find", "findLast", "findIndex", "some", "every", "flatMap"]);
 const EQUALITY = new Set(["===", "!==", "==", "!="]);
@@ -170,7 +170,10 @@ function storeOf(syntax, node) {
   }
   if (!object || !first || !ADDS.has(calleeOf(node))) return undefined;
   const container = nameOf(syntax, object);
-  return { ...base, name: container && `${container}[]`, value: node.arguments.at(-1), object };
+  let value = node.arguments.at(-1);
+  // The element is what the callback returns, which is known here only if its body is an expression.
+  if (calleeOf(node) === "getOrInsertComputed") value = isFunction(value) && value.expression ? value.body : undefined;
+  return { ...base, name: container && `${container}[]`, value, object };
 }
 
 /** Returns whether nothing uses the value of an expression. @param {Node} expression @returns {boolean} */
