@@ -36,13 +36,24 @@ pub(super) fn budget(log: u64) -> Budget {
     // PM2 passes its settings in the environment, this one in bytes.
     let pm2 = variables::text("max_memory_restart").and_then(|bytes| bytes.parse().ok());
     let limits = read_or_empty("/proc/self/limits");
-    let rlimits = ["Max data size", "Max address space"].map(|name| soft_limit(&limits, name));
+    let unused = unused_data(&read_or_empty("/proc/self/status"));
+    let data = soft_limit(&limits, "Max data size").map(|bytes| bytes.saturating_sub(unused));
+    let rlimits = [data, soft_limit(&limits, "Max address space")];
     Budget {
         process: rlimits.into_iter().chain([pm2.filter(|bytes| *bytes > 0)]).flatten().min(),
         group: cgroup_limit(Path::new("/sys/fs/cgroup"), &read_or_empty("/proc/self/cgroup")),
         machine: Memory::read().machine,
         log,
     }
+}
+
+/// Returns the writable memory that the process has mapped but not touched, such as the 512 MiB
+/// that Node.js reserves for compiled code. It counts against `ulimit -d`.
+fn unused_data(status: &str) -> u64 {
+    // Small differences between two starts must not change the cluster's limit.
+    const STEP: u64 = 128 << 20;
+    let size = |name| parse_size(status, name).unwrap_or(0);
+    size("VmData").saturating_sub(size("RssAnon")) / STEP * STEP
 }
 
 /// Reads a line such as `Max data size   4096   unlimited   bytes`.
@@ -106,6 +117,13 @@ fn parse_cpu_times(stat: &str) -> Option<[Duration; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_large_reservation_counts_as_unused() {
+        assert_eq!(unused_data("RssAnon: 12000 kB\nVmData: 575576 kB\n"), 512 << 20);
+        assert_eq!(unused_data("RssAnon: 3000 kB\nVmData: 40000 kB\n"), 0);
+        assert_eq!(unused_data(""), 0);
+    }
 
     #[test]
     fn limits_of_the_process_and_of_its_cgroups_are_read() {
