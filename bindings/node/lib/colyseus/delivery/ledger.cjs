@@ -5,6 +5,7 @@
 "use strict";
 
 const { OVERHEAD } = require("../../internals/colyseus/player-socket.cjs");
+const { copyOutsidePool } = require("../../internals/node/buffers.cjs");
 const { MESSAGE, encode } = require("./frames.cjs");
 
 /** Beyond this, the oldest messages of a list are forgotten. */
@@ -96,7 +97,7 @@ class Ledger {
   /** Keeps a message for the player's return. Returns false if another had to go for it. @param {Uint8Array} bytes */
   postpone(bytes) {
     if (this.waiting.length === 0) this.#waitingBytes = 0;
-    const count = this.waiting.push(Buffer.from(bytes));
+    const count = this.waiting.push(copyOutsidePool(bytes));
     this.#waitingBytes += bytes.length + OVERHEAD;
     while (this.#waitingBytes > BYTES_MAX) this.#waitingBytes -= Number(this.waiting.shift()?.length) + OVERHEAD;
     return this.waiting.length === count;

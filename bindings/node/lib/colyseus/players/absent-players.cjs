@@ -21,6 +21,7 @@ const {
   OVERHEAD,
 } = require("../../internals/colyseus/player-socket.cjs");
 const { CONSENTED, isBroken, keepEarlyMessages, watchClose } = require("../../internals/colyseus/player-socket.cjs");
+const { copyOutsidePool } = require("../../internals/node/buffers.cjs");
 const { sleep } = require("../wait.cjs");
 
 /** A held seat is given up when more bytes than this are queued for its player. */
@@ -263,7 +264,7 @@ class AbsentPlayers {
     const isKeptOut = this.keepsOut(client);
     // An awaited player that the game closes first gets its messages and the close code.
     const onClosing = () => absence.phase === "held" && outside(() => sleep(0).then(() => this.giveUp(client)));
-    const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes)), onClosing));
+    const socket = (client.ref = new NoSocket((bytes) => queue.push(copyOutsidePool(bytes)), onClosing));
     /** @type {Absence} */
     const absence = { socket, phase: "awaited", isQuiet };
     this.absent.set(client, absence);

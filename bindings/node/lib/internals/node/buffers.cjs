@@ -17,4 +17,7 @@ function isPool(memory) {
   return sizes.has(memory.byteLength);
 }
 
-module.exports = { isPool };
+/** Returns a copy that may be kept for long, because it does not keep a pool alive. @param {Uint8Array} bytes */
+const copyOutsidePool = (bytes) => Buffer.from(new Uint8Array(bytes).buffer);
+
+module.exports = { copyOutsidePool, isPool };
