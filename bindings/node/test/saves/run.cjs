@@ -79,6 +79,16 @@ class Crowded extends Room {
   }
 }
 
+class Steered extends Room {
+  state = new State().assign({ seats: new MapSchema() });
+  inputs = this.defineInput(Card);
+
+  keepInputs() {
+    this.history = this.inputs.get(this.clients[0].sessionId).drain();
+    this.last = this.history.at(-1);
+  }
+}
+
 /** One room with its players. It gives a `Player` what a `Play` does. */
 class Table {
   world = world;
@@ -342,6 +352,31 @@ check("a player called __proto__ keeps its client, schema objects and timer", as
   for (const [at, part] of partsOf(it.room).entries()) assert.ok(Object.getPrototypeOf(it.room.tables[at]) === part);
 });
 
+if ("defineInput" in Room.prototype)
+  check("the buffered inputs that a room keeps are saved, and so are changes to them", async (it) => {
+    await it.enter("create", "steered");
+    const input = it.players[0].room.input();
+    const ranks = listOf(30, (at) => at + 1);
+    for (const rank of ranks) {
+      Object.assign(input.data, { id: 7, rank });
+      input.send();
+      await world.pass(100);
+    }
+    it.room.keepInputs();
+    await it.save();
+    assert.ok(it.match.saver.verify());
+    Object.assign(it.room.last, { rank: 99, note: "late" });
+    await world.pass(1_100);
+    assert.ifError(it.match.saver.error);
+    await it.crash();
+    const { history, last } = it.room;
+    assert.deepEqual(
+      history.map((one) => [one instanceof Card, one.toJSON()]),
+      ranks.with(-1, 99).map((rank) => [true, { id: 7, rank }]),
+    );
+    assert.deepEqual([last === history.at(-1), last.note], [true, "late"]);
+  });
+
 check("a cycle that V8 could not read back is refused", async (it) => {
   await it.enter("create", "hooked");
   const { data } = it.room;
@@ -388,6 +423,7 @@ async function main() {
   world.server.define("keeper", world.quorate.movable(Keeper, { leaveOut: ["given"] }));
   world.server.define("hooked", world.quorate.movable(Hooked));
   world.server.define("crowded", world.quorate.movable(Crowded));
+  world.server.define("steered", world.quorate.movable(Steered));
   await world.start();
   const { limits } = world.part("fleet").Fleet.latest;
   limits.refresh = () => {};

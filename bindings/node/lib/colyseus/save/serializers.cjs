@@ -58,6 +58,7 @@ function schemaKind(trees) {
     name: "schema",
     Base,
     test: (value) => value instanceof Base,
+    standsForClass: (prototype) => trees.isOfBufferedInput(prototype),
     keys: (ref, _, listed) => trees.untypedKeys(ref, Base, listed),
     columns: (ref) => typedOf(ref).columns,
     write(ref, writer) {

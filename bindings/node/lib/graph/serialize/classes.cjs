@@ -163,7 +163,9 @@ class Classes {
     }
     if (info) return info;
     const Class = prototype?.constructor;
-    const isClass = typeof Class === "function" && Class.prototype === prototype;
+    const isClass =
+      typeof Class === "function" &&
+      (Class.prototype === prototype || this.kinds.some(({ standsForClass }) => standsForClass?.(prototype)));
     const inheriting = prototype && !isClass && inheritingKindOf(value);
     if (inheriting && this.#isData(prototype)) return this.#inheritingInfo(inheriting);
     const kind = /** @type {Kind} */ (this.kinds.find(({ test }) => test(value)));

@@ -29,6 +29,8 @@ const { hasIdentity } = require("../reflect/values.cjs");
  *   fields to save; by default all. It may get what `write` has returned, and a cache that lasts for one save.
  * @property {(value: any) => Array<[string, any]>} [contents] returns what `write` saves, for a comparison
  * @property {(value: any) => Array<Iterable<unknown>>} [elements] returns what a collection holds, without a copy
+ * @property {(prototype: any) => boolean} [standsForClass] returns whether a library has put this prototype between
+ *   objects and their class. They are restored as ordinary instances of that class.
  * @property {string[]} [classNames] the built-in classes that `make` can make. Their subclasses are refused, as are
  *   the classes that a later runtime adds, because `test` cannot tell what else those hold.
  * @property {Kind} [plain] the kind that the object had before it got data as its prototype

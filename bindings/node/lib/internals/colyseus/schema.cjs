@@ -276,6 +276,20 @@ class Trees {
     return Boolean(ref[this.schema.$changes].isStreamCollection);
   }
 
+  /**
+   * Whether a prototype is that of the inputs in the buffers of 0.18. It inherits from the input's schema class, and has
+   * its own accessors for the fields, because such an input has no change tree.
+   *
+   * @param {any} prototype
+   */
+  isOfBufferedInput(prototype) {
+    return (
+      prototype instanceof this.schema.Schema &&
+      prototype[this.schema.$changes] === undefined &&
+      Object.getPrototypeOf(prototype) === prototype.constructor.prototype
+    );
+  }
+
   /** Whether an object is a set or a `CollectionSchema`. @param {Ref} ref */
   isSet(ref) {
     return ref instanceof this.schema.SetSchema || ref instanceof this.schema.CollectionSchema;
