@@ -582,6 +582,15 @@ scene("the onCreate of a plugin runs once", Plugged, async () => {
   assert.deepEqual(SET_UP, process.argv[2] === "0.17" ? ["room"] : ["plugin", "room"]);
 });
 
+scene("a leave that crosses a move's close frame does not keep the room paused", Duel, async (it) => {
+  const moving = new (world.part("move/departure").Departure)(it.match, true).inPlace();
+  await world.rest();
+  it.drops.room.leave();
+  await world.finish(moving);
+  await world.pass(200);
+  assert.deepEqual([it.room.left, it.drops.heard.at(-1)], [[4000], "onLeave 4000 "]);
+});
+
 scene("a client that answers a move's close frame with another code stays", Duel, async (it) => {
   const { socket } = it.drops.link;
   socket.close = socket.close.bind(socket, 1000);

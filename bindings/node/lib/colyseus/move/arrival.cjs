@@ -223,7 +223,9 @@ class Arrival {
     }
     if (this.#isFinished) return;
     this.#isFinished = true;
-    until(() => !match.seats.absentPlayers.isAwaiting, RETURN_MS).then(() =>
+    // A recent SDK does not reconnect once the game has called `leave()`.
+    const leavers = match.activity.inbox.leavers();
+    until(() => !match.seats.absentPlayers.isAwaitingBeside(leavers), RETURN_MS).then(() =>
       match.delivery.replay.begin(() => match.status.isEnding || match.activity.resume()),
     );
   }

@@ -189,7 +189,7 @@ class AbsentPlayers {
     const leave = internals.divertLeaves(room, (client, code) => {
       if (this.awaitAgain(client, code)) return Promise.resolve();
       if (code !== CONSENTED && !internals.isDisposing(room)) this.copies.part(client);
-      const isFinal = internals.isDisposing(room) && endsForGood(code);
+      const isFinal = code === CONSENTED || (internals.isDisposing(room) && endsForGood(code));
       if (isFinal && this.waitingFor(client.reconnectionToken) && !this.isReliable(client))
         outside(() =>
           storeLastMessages(this.node, room.roomId, client.reconnectionToken, internals.queueOf(client) ?? [], code),
@@ -216,6 +216,11 @@ class AbsentPlayers {
   /** Whether a player is on its way back from a reconnection that the fleet has caused. */
   get isAwaiting() {
     return [...this.absent.values()].some(({ phase }) => phase === "awaited");
+  }
+
+  /** Like `isAwaiting`, without some players. @param {Client[]} clients */
+  isAwaitingBeside(clients) {
+    return [...this.absent].some(([client, { phase }]) => phase === "awaited" && !clients.includes(client));
   }
 
   /** Returns for how much longer a seat is held, unless it is not or its player is just returning. @param {Client} client */

@@ -387,7 +387,7 @@ class Router {
   #admit(params, request, socket, head) {
     const { roomId, sessionId, token } = params;
     return this.#awaitRoom(params, socket, (match) => {
-      if (match && params.reliable && !match.seats.all.has(sessionId)) {
+      if (match && (params.reliable || token) && !match.seats.all.has(sessionId)) {
         this.#sendLastMessages(params, request, socket, head)
           .then((isSent) => isSent || this.#upgrade(request, socket, head))
           .catch(() => socket.destroy());

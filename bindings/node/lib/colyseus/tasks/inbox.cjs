@@ -109,6 +109,14 @@ class Inbox {
     outside(() => sleep(GATE_MS).then(() => this.#isWaiting && !this.activity.isPaused && this.release()));
   }
 
+  /** Returns the stock clients whose request to leave is buffered. */
+  leavers() {
+    const { LEAVE_ROOM } = this.activity.internals.core.Protocol;
+    return this.#held.flatMap(({ client, bytes, ticket }) =>
+      client && !ticket && bytes?.[0] === LEAVE_ROOM ? [client] : [],
+    );
+  }
+
   tickets() {
     return this.#held.map(({ ticket }) => ticket);
   }
