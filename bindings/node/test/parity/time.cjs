@@ -88,12 +88,14 @@ performance.now = () => now;
 
 /** Orders timers that are due together by something that a move keeps. Those of seats, which have odd periods, go first. */
 const rankOf = ({ ms }) => (ms % 50 === 0 ? -ms : -(2 ** 31));
-const precedes = (a, b) => (Math.round(1000 * (a.dueAt - b.dueAt)) || rankOf(a) - rankOf(b) || a.id - b.id) < 0;
+/** Compares two times. Sums of fractional delays differ by rounding errors, which must not count. */
+const compareTimes = (a, b) => Math.round(1000 * (a - b));
+const precedes = (a, b) => (compareTimes(a.dueAt, b.dueAt) || rankOf(a) - rankOf(b) || a.id - b.id) < 0;
 
 /** Fires the next timer that is due by `end`, and returns true. Without one, sets the clock to `end`. */
 function fireNext(end) {
   let next;
-  for (const one of pending) if (one.dueAt <= end && (!next || precedes(one, next))) next = one;
+  for (const one of pending) if (compareTimes(one.dueAt, end) <= 0 && (!next || precedes(one, next))) next = one;
   now = next ? Math.max(now, next.dueAt) : end;
   next?.fire();
   return next !== undefined;
