@@ -783,7 +783,8 @@ export interface MovableHooks<Cached = any> {
  * In a move:
  *
  * 6. The room waits for slow hooks and for seats that are about to expire, sends a patch, and pauses. Clients get
- *    `onDrop` and `onReconnect`, their pending requests fail, and the room gets `onReconnect`.
+ *    `onDrop` and `onReconnect`, their pending requests fail, and the room gets `onReconnect`. If a client without
+ *    `reliable` calls `leave()` just then, a recent SDK ends at once, and misses what `onLeave` sends to it.
  * 7. The room type emits `create` and `dispose`. `onCreate` runs again, but `onJoin` and `onDispose` are not called. If
  *    `onDrop` or `onLeave` is awaiting `allowReconnection` and has code after that, its first part runs again, so a
  *    database write there happens twice. If such a hook waits for a player who has left or was kicked, the move

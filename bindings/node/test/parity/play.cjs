@@ -219,7 +219,14 @@ class Play {
         if (client?.state === core.ClientState.LEAVING && client.readyState === OPEN) client.leave(code);
     }
     await world.rest();
+    const staying = this.players.filter(({ status }) => status !== "leaving");
     for (const event of during) await this.#act(event, true);
+    // Allowed: if `leave()` crosses the close frame of a move, a recent SDK ends the room without waiting for the server.
+    for (const { status, room, link } of mode === "moved" ? [] : staying) {
+      if (status !== "leaving" || !room.finish) continue;
+      while (link.server.sent.length > 0 && link.deliver()) await world.rest();
+      room.finish(core.CloseCode.CONSENTED);
+    }
     if (mode === "moved") await world.until("the move", () => failure || this.#rooms > this.moves);
   }
 
