@@ -108,6 +108,37 @@ test("recovery on three processes", async (t) => {
     }
   });
 
+  for (const [route, isLoggedMeanwhile] of [
+    [[1, 2], false],
+    [[1, 2], true],
+    [[1, 0], true],
+  ]) {
+    const when = isLoggedMeanwhile ? "while it is away" : "after its return";
+    await t.test(`a client that goes to processes ${route} gets no packet again that is logged ${when}`, async () => {
+      const client = await player(servers, servers[0]);
+      const setLogging = (isOn) =>
+        servers[0].run(async ({ io }, isOn) => {
+          const { outbox } = io.of("/").adapter.fleet;
+          // The outbox starts no write while it takes one to be running.
+          await outbox.running;
+          outbox.running = isOn ? undefined : Promise.resolve();
+          if (isOn) io.to("nobody").emit("flush");
+        }, isOn);
+      await setLogging(false);
+      await emit(servers[0], "a", 0, 1);
+      await until("both have come", () => client.got("n").length === 2);
+      await cut(client);
+      await reconnect(client, servers[route[0]]);
+      await drain(servers[route[0]], [client]);
+      await cut(client);
+      if (isLoggedMeanwhile) await setLogging(true);
+      await reconnect(client, servers[route[1]]);
+      if (!isLoggedMeanwhile) await setLogging(true);
+      await drain(servers[0], [client]);
+      assert.deepEqual([client.recovered, client.got("n")], [true, [0, 1]]);
+    });
+  }
+
   await t.test("a wrong session, offset or namespace is not recovered", async () => {
     const client = await player(servers, servers[0]);
     const [pid, offset] = [client._pid, client._lastOffset];

@@ -8,6 +8,9 @@
 // session also stores quiet spans. Each maps an offset to a later log position up to which the socket was sent nothing,
 // and replay can start there.
 //
+// An offset names only the client's last server. An earlier server may not yet have logged all that it has sent to the
+// client, so a session also stores how far the client got on each of those.
+//
 // Invariants: a session is written while its socket is connected, so it survives a crash. Missed packets are sent in
 // the same event loop turn in which the socket starts to receive new ones.
 "use strict";
@@ -25,6 +28,8 @@ const WATCH_MS = 3_000;
 const SPANS_MAX = 3;
 /** The maximum number of former rooms that a session remembers in `past`. */
 const PAST_MAX = 32;
+/** The maximum number of earlier servers that a session remembers. */
+const SERVERS_MAX = 8;
 const OFFSET_MAX = 64;
 /** The estimated overhead of a session in the replicated state, in bytes, in addition to its text. */
 const OVERHEAD = 550;
@@ -41,6 +46,8 @@ const OVERHEAD = 550;
  * @property {Array<[room: string, joined: Position, left: Position]>} past
  * @property {number} floor the lowest log index for which its room membership is known
  * @property {Array<{ offset: string, until: Position, ticks: number }>} spans
+ * @property {Array<[uid: string, seq: number]>} [servers] its earlier servers, each with the last of that server's own
+ *   messages that the client has
  * @property {string} [offset] the offset of the last packet sent to it
  * @property {boolean} [isQuiet] whether it was sent no packet since the last tick
  * @property {boolean} [hasMissed] whether it is being disconnected because it has missed a packet
@@ -53,6 +60,19 @@ const OVERHEAD = 550;
  * @property {boolean} [isSettled] whether this server has stopped updating it
  */
 /** @typedef {Pick<Session, "key" | "generation" | "bytes">} Stored */
+
+/**
+ * Returns a session's earlier servers, with that of `position` as the latest.
+ *
+ * @param {Session["servers"]} servers
+ * @param {Position} position
+ */
+function withServer(servers, { uid, seq }) {
+  const all = new Map(servers);
+  const known = all.get(uid) ?? 0;
+  all.delete(uid);
+  return [...all.set(uid, Math.max(known, seq))].slice(-SERVERS_MAX);
+}
 
 class Sessions {
   /** @param {import("../adapter.cjs").QuorateAdapter} adapter @param {import("./log.cjs").Log} log */
@@ -69,7 +89,7 @@ class Sessions {
     /** The keys of the sessions that are being restored. @type {Set<string>} */
     this.restoring = new Set();
     /**
-     * For recovered sockets, the last sequence number that each received from its previous server, by server id and
+     * For recovered sockets, the last sequence number that each received from its earlier servers, by server id and
      * socket id. A server delivers its own packets before it logs them, so they may still arrive through the log.
      * Without this record, the socket would get them twice.
      *
@@ -285,7 +305,7 @@ class Sessions {
     // replay from there and skip those rooms' packets.
     for (; session.past[0]?.[2].index < this.log.floor; session.past.shift())
       session.floor = session.past[0][2].index + 1;
-    const { since, rooms, past, floor, spans, socket } = session;
+    const { since, rooms, past, floor, spans, servers, socket } = session;
     session.data = this.dataOf(session);
     return (
       session.data &&
@@ -297,6 +317,7 @@ class Sessions {
         past,
         floor,
         spans,
+        servers,
         data: session.data,
       })
     );
@@ -367,8 +388,8 @@ class Sessions {
     this.held.delete(id);
     this.charge(session, 0);
     if (!session.socket) this.restoring.delete(session.key);
-    const former = session.from?.uid ?? "";
-    if (this.ahead.get(former)?.delete(id) && this.ahead.get(former)?.size === 0) this.ahead.delete(former);
+    for (const [uid] of session.servers ?? [])
+      if (this.ahead.get(uid)?.delete(id) && this.ahead.get(uid)?.size === 0) this.ahead.delete(uid);
     if (!session.socket || session.isSettled) return;
     session.isSettled = true;
     this.fleet.writes.end(this.partOf(session), () =>
@@ -415,12 +436,15 @@ class Sessions {
     const last = Math.max(...names.map(Number));
     const text = fields[names.indexOf(String(last)) * 2 + 1];
     if (!text || this.adapter.isClosed) return undefined;
-    const { nsp, sid, since, rooms, past = [], floor = 0, spans = [], data } = decode(text);
+    const stored = decode(text);
+    const { nsp, sid, since, rooms, past = [], floor = 0, spans = [], data } = stored;
     const from =
       spans.find((/** @type {{ offset: string }} */ span) => span.offset === offset)?.until ?? positionOf(offset);
     if (!from || nsp !== this.adapter.nsp.name) return undefined;
     const generation = last + 1;
-    if (!(await fleet.writer.command(["HSETEX", key, "FNX", "PX", this.liveMs, "FIELDS", 1, generation, text], 0)))
+    const servers = withServer(stored.servers, from);
+    const next = encode({ ...stored, servers });
+    if (!(await fleet.writer.command(["HSETEX", key, "FNX", "PX", this.liveMs, "FIELDS", 1, generation, next], 0)))
       return undefined;
     this.takenOver(sid, generation);
     const told = log.append({ type: "takeover", nsp, data: { sid, generation } });
@@ -428,7 +452,7 @@ class Sessions {
     // Catch up with the log first, because the client's previous server may have read further than this one.
     await log.reached(index);
     /** @type {Session} */
-    const session = { key, generation, since, rooms: new Map(rooms), past, floor, spans: [], from };
+    const session = { key, generation, since, rooms: new Map(rooms), past, floor, spans: [], servers, from };
     if (fleet.isOver || this.adapter.isClosed) return undefined;
     if (!this.missed(session, from))
       return void fleet.writes.put(this.partOf(session), () => this.write(session, this.liveMs, ""));
@@ -442,12 +466,13 @@ class Sessions {
    * @param {Session} session
    * @param {Position} from
    */
-  missed({ since, rooms, past, floor }, from) {
+  missed({ since, rooms, past, floor, servers = [] }, from) {
     if (from.index < floor || !this.log.covers(from)) return undefined;
     const entries = [];
     for (const entry of this.log.after(from)) {
       const { audience } = entry;
       if (!audience || audience.nsp !== this.adapter.nsp.name || !isAfter(entry, since)) continue;
+      if (!audience.isLost && servers.some(([uid, seq]) => uid === entry.uid && entry.seq <= seq)) continue;
       const wasIn = (/** @type {string} */ room) => {
         const joined = rooms.get(room);
         return (
@@ -474,8 +499,8 @@ class Sessions {
       packet.data.push(session.offset);
       socket.packet(packet);
     }
-    if (from.uid !== this.fleet.uid)
-      this.ahead.set(from.uid, (this.ahead.get(from.uid) ?? new Map()).set(socket.id, from.seq));
+    for (const [uid, seq] of session.servers ?? [])
+      if (uid !== this.fleet.uid) this.ahead.set(uid, (this.ahead.get(uid) ?? new Map()).set(socket.id, seq));
   }
 
   /**
