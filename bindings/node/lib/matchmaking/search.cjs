@@ -73,6 +73,21 @@ class Search {
     return 0;
   }
 
+  /**
+   * Sorts the addon's rows as RedisDriver would. A missing value is neither above nor below any other, so the result
+   * depends on the algorithm, which differs between versions of V8. Comparing an object could throw, so rows with one
+   * keep the addon's order.
+   *
+   * @param {any[]} rows
+   */
+  #sortAgain(rows) {
+    const hasObject = (/** @type {any} */ row) =>
+      this.order.some(([name]) => holderOf(row, name, true)?.[name] instanceof Object);
+    if (this.order.length === 0 || rows.length < 2 || rows.some(hasObject)) return rows;
+    // `toSorted` has another algorithm than `sort`.
+    return rows.sort((one, other) => this.#compare(one, other));
+  }
+
   /** Returns whether the addon's first row for a plain search is the right one, although it has used the metadata. @param {any} row */
   confirms(row) {
     if (this.usesMetadata) return true;
@@ -87,7 +102,7 @@ class Search {
    * @param {boolean} isMissingUndefined whether a field that a row lacks equals `undefined`, as up to Colyseus 0.16
    */
   finish(rows, isMissingUndefined) {
-    if (this.isPlain && this.usesMetadata) return rows;
+    if (this.isPlain && this.usesMetadata) return this.#sortAgain(rows);
     return rows.filter((row) => this.#matches(row, isMissingUndefined)).sort((one, other) => this.#compare(one, other));
   }
 }
