@@ -10,6 +10,7 @@ const HEADING = "### Results of single calls";
 export const TIES = "Several rooms fit a search equally well.";
 /** `actions.mjs` leaves these channels out of the result. */
 export const OWN_CHANNELS = "`channels` matches a name that begins with `colyseus:`.";
+export const SAME_ID = "Two rooms get the same id.";
 export const MESSAGE_WITHOUT_JSON = "Up to Colyseus 0.17, a message has no JSON, as a function has none.";
 
 const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
@@ -45,10 +46,10 @@ function usesBuiltIn({ conditions, sort }, row, line) {
  * are those that it has caused in RedisDriver, `hasCreated` says whether it has created a room, and `outcome` is its result.
  */
 const CONDITIONS = {
-  "Two rooms get the same id.": ({ step, rows, hasCreated }) => {
+  [SAME_ID]: ({ step, rows, hasCreated, line }) => {
     const room = listedBy(step);
     const earlier = room && rows.get(fieldOf(room.roomId));
-    return Boolean(earlier) && (step.creates ? hasCreated : earlier.processId !== room.processId);
+    return Boolean(earlier) && (step.creates ? hasCreated && line < "0.18" : earlier.processId !== room.processId);
   },
   "A room's id is `0` or empty, or neither a string nor a finite number.": ({ step, hasCreated }) => {
     if (!listedBy(step) || (step.creates && !hasCreated)) return false;
@@ -58,10 +59,10 @@ const CONDITIONS = {
   },
   "`join` or `joinOrCreate` finds a full room that the game has unlocked.": ({ step, outcome }) =>
     /^join(OrCreate)?$/.test(step.method) && outcome.includes(" is already full."),
-  "`findOne` asks for a `name` that is no string, or that JSON escapes.": ({ searches }) =>
+  "A search asks for a `name` that is no string, or that JSON escapes.": ({ searches, line }) =>
     searches.some(({ isForOne, conditions: { name } }) => {
       const isPlain = typeof name === "string" && JSON.stringify(name) === `"${name}"`;
-      return isForOne && name !== undefined && !isPlain;
+      return (isForOne || line >= "0.18") && name !== undefined && !isPlain;
     }),
   "A search meets a built-in property, such as `constructor`, or the `length` of metadata that is a string.": ({
     searches,

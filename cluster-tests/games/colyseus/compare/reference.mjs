@@ -64,8 +64,16 @@ export class Reference {
     this.searches.push({ conditions, sort, isForOne: false });
     const rows = await query();
     if (this.#wanted.length < 2 || rows.map(labelOf).join() === this.#wanted.join()) return rows;
-    this.hasReordered = true;
-    return this.#inOrder(await this.#wantedFirst(), query);
+    if (rows.map(labelOf).sort().join() !== this.#wanted.toSorted().join()) return rows;
+    // If some rows lack the field of the order, sorting a result again can change it. So one order is not enough.
+    const found = (await this.#wantedFirst()).slice(0, rows.length);
+    for (const order of permutations(found)) {
+      const ordered = await this.#inOrder(order, query);
+      if (ordered.map(labelOf).join() !== this.#wanted.join()) continue;
+      this.hasReordered = true;
+      return ordered;
+    }
+    return rows;
   }
 
   async #findOne(conditions, sort, find) {

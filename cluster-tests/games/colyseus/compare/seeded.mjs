@@ -3,7 +3,7 @@
 import { inspect } from "node:util";
 import { within } from "../../../rig/steps.mjs";
 import { embedded, redisServer, startGame } from "../processes.mjs";
-import { DIFFERENCES, MESSAGE_WITHOUT_JSON } from "./differences.mjs";
+import { DIFFERENCES, MESSAGE_WITHOUT_JSON, SAME_ID } from "./differences.mjs";
 import { NAMESPACES, drawPlan } from "./plan.mjs";
 
 const LINE = process.env.QUORATE_TEST_COLYSEUS.slice(0, 4);
@@ -12,6 +12,8 @@ const DEADLINE_MS = 60_000;
 const REMOTE_CALL_MS = 10_000;
 /** In a run of this many seeds, each allowed difference must occur. One that does not is no longer needed. */
 const SEEDS_FOR_ALL_DIFFERENCES = 2_000;
+/** The differences that such a run meets only before Colyseus 0.18. */
+const OF_OLDER_LINES = [MESSAGE_WITHOUT_JSON, SAME_ID];
 
 const shorten = (text) => text.replace(/x{100,}/g, "xxx…");
 const show = (value) => shorten(inspect(value, { depth: 6, breakLength: Infinity, compact: true }));
@@ -109,7 +111,7 @@ export async function compareSeeds(first, last) {
   const seeds = last - first + 1;
   console.log(`figure: ${seeds} seeds with ${counts.get("steps")} steps compared with Redis, ${failed} different`);
   for (const name of DIFFERENCES) {
-    const mustOccur = seeds >= SEEDS_FOR_ALL_DIFFERENCES && LINE >= "0.18" && name !== MESSAGE_WITHOUT_JSON;
+    const mustOccur = seeds >= SEEDS_FOR_ALL_DIFFERENCES && LINE >= "0.18" && !OF_OLDER_LINES.includes(name);
     const isStale = mustOccur && counts.get(name) === 0;
     console.log(`${isStale ? "FAILED " : "allowed"} ${counts.get(name)} times: ${name}`);
     if (isStale) failed++;
