@@ -9,7 +9,8 @@ import { create, crossCheck, move, restore, save, watch } from "./graph-sides.mj
 import { Game } from "./saves/once-game.mjs";
 
 /** What quorate 0.7.0 has saved of `started()` on Node.js 22.24. */
-const OLD_SAVE = Buffer.from(readFileSync(new URL("saves/once-node-22.txt", import.meta.url), "latin1"), "base64");
+const OLD_TEXT = readFileSync(new URL("saves/once-node-22.txt", import.meta.url), "latin1");
+const OLD_SAVE = Buffer.from(OLD_TEXT.replace(/^#.*/, ""), "base64");
 
 function started() {
   const side = create(Game);
