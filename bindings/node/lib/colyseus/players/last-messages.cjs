@@ -1,6 +1,6 @@
 // Gives a player who was absent when its room ended the room's last messages, such as the result, and its close code.
 // They wait in the cluster, because the player may return through any process. Those of a reliable client wait there
-// whenever the room closes its connection, and so do those of any absent player who leaves or is kicked.
+// whenever the room closes its connection, and so do those of any absent player who is closed with the code 4000.
 "use strict";
 
 const { digestOf } = require("../../graph/reflect/source.cjs");
