@@ -16,20 +16,6 @@ def load(path):
     return json.loads(Path(path).read_text())
 
 
-def reveal(crate):
-    """Removes `doc(hidden)`, which exempts an item from the comparison. Earlier releases showed what `quorate` hides now.
-
-    The layers under it keep the attribute, which there marks what is public only for the layers above.
-    """
-    hidden = [item for item in crate["index"].values() if HIDDEN in item["attrs"]]
-    if not hidden:
-        sys.exit("no item is hidden: has the format of rustdoc changed?")
-    for item in hidden:
-        # Only the program and the addon use this module.
-        if not (item["name"] == "admin" and "module" in item["inner"]):
-            item["attrs"].remove(HIDDEN)
-
-
 def renumber(value, new_id, new_crate_id, key=None):
     """Returns a copy of a part of rustdoc's JSON with other ids of items and crates."""
     if isinstance(value, dict):
@@ -64,7 +50,6 @@ def link_implementations(index):
 def merge(destination, *sources):
     """Describes `quorate` and its layers as one crate, because rustdoc's JSON does not follow a re-export into another crate."""
     crates = {Path(source).stem: load(source) for source in sources}
-    reveal(crates["quorate"])
     merged = crates["quorate"] | {"index": {}, "paths": {}, "external_crates": {}}
     ids, crate_ids = {}, {}
     for name, crate in crates.items():

@@ -83,13 +83,13 @@ pub use self::node::rendezvous;
 pub use self::server::migration as bridge;
 
 /// The listeners through which other programs use a node.
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod adapters {
     pub use crate::server::{PortError, Ports, PrivateRedis, Tls, http, resp};
 }
 
 /// Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod consensus {
     pub use quorate_cluster::*;
 }

@@ -22,7 +22,7 @@
     reason = "some types are public only for the layers above"
 )]
 
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod codec;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
@@ -38,5 +38,5 @@ pub mod task;
 #[doc(hidden)]
 pub mod tier;
 pub mod time;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod variables;

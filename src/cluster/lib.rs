@@ -168,7 +168,7 @@ pub use self::recovery::merges::DivergedState;
 use self::recovery::shared::Recovery;
 use self::recovery::{driver, formation, manual_recovery};
 pub use self::status::{Role, Status};
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::store::activity::ServerState;
 pub use self::store::hand_over::Stance;
 #[doc(hidden)]

@@ -51,13 +51,13 @@
 
 #[doc(hidden)]
 pub mod colyseus_keys;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod command;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod keyspace;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod lua;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod rdb;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod resp;

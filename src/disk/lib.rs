@@ -6,9 +6,9 @@
 //! | `locks` | lock files that show which processes of this host are alive, and which of two may continue alone |
 //! | `object_store` | objects with conditional writes in S3, a folder or simulated memory, and their encryption |
 
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod locks;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod log;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod object_store;

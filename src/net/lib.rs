@@ -29,9 +29,9 @@
     reason = "some types are public only for the layers above"
 )]
 
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod gossip;
 pub mod pubsub;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod transport;
 pub mod tunnel;

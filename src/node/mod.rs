@@ -47,7 +47,7 @@
 // | a read of a light node | `src/node/queries.rs`; how others find its ports: `src/node/ports.rs` |
 
 mod assembly;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod bind;
 mod bound;
 mod cache;
@@ -80,11 +80,11 @@ pub(crate) mod matchmaking;
 mod members;
 mod memory;
 mod messages;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod meter;
 mod notify;
 pub(crate) mod operator;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod overview;
 mod peer_links;
 mod port_auth;

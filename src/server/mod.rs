@@ -23,7 +23,7 @@
 //! | what the status page says about trouble | `src/server/http/page/advice.js`; the status of a process: `src/server/http/page/processes.js` |
 
 pub mod http;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod migration;
 mod ports;
 pub mod resp;

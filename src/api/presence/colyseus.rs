@@ -72,7 +72,7 @@ pub fn bind_with_prefix(key_prefix: &str) -> Vec<Bind> {
 
 /// Tracks the pending remote calls of one process. Clones are cheap and share state.
 #[derive(Clone)]
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub struct Calls {
     pubsub: PubSub,
     state: Arc<Mutex<State>>,

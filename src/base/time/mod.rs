@@ -3,7 +3,7 @@
 //! Keeps Unix time and monotonic time apart. Invariant: the replicated state never reads a clock;
 //! it is given a [`Timestamp`].
 
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod beat;
 mod clock;
 #[doc(hidden)]
@@ -94,7 +94,7 @@ pub const DRIFT_TOLERANCE: Duration = Duration::from_millis(5);
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub struct UnixOffset(i64);
 
 impl UnixOffset {
@@ -137,7 +137,7 @@ impl UnixOffset {
 
 /// Reads and writes a [`Duration`] as text with its unit (`"300ms"`, `"2s"`), for
 /// `#[serde(with = "…")]`.
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub mod duration_text {
     use std::time::Duration;
 

@@ -51,7 +51,7 @@ pub use self::link::Wire;
 use self::link::{GossipTransport, Inbox};
 use self::recent::Recent;
 use self::rounds::{PartnerSelector, Signals};
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::seeds::Resolver;
 use self::seeds::Seeds;
 #[doc(hidden)]
@@ -407,7 +407,7 @@ impl Membership {
     ///
     /// # Errors
     /// See [`Membership::set_fact`].
-    #[cfg_attr(not(clippy), doc(hidden))]
+    #[doc(hidden)]
     pub async fn set_role(&self, role: &str) -> Result<(), Error> {
         self.set_fact(facts::ROLE, role).await
     }

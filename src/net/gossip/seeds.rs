@@ -35,7 +35,7 @@ impl Resolver {
 
     /// Creates a resolver whose `lookup` returns `None` if the name server does not answer.
     /// `refuses` stands for the ICMP message of a machine on which the port is closed.
-    #[cfg_attr(not(clippy), doc(hidden))]
+    #[doc(hidden)]
     pub fn with_faults(
         lookup: impl Fn(&str) -> Option<Vec<SocketAddr>> + Send + Sync + 'static,
         refuses: impl Fn(SocketAddr) -> bool + Send + Sync + 'static,

@@ -66,7 +66,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 pub use self::config::{Config, Policy, QueueLimits};
 pub use self::datagram::UNRELIABLE_MAX;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::datagram::UnreliableReport;
 pub use self::error::Error;
 use self::hub::{Hub, State};
@@ -74,26 +74,26 @@ use self::hub::{Hub, State};
 pub use self::light::roster::Roster;
 #[doc(hidden)]
 pub use self::light::stamp::LogPlace;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::message::Draft;
 pub use self::message::{Cause, Delivery, Kind, Lost, Message};
 use self::peers::peer_stream::{Links, PeerStream};
 #[doc(hidden)]
 pub use self::queries::count::Counts;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::queries::reach::Reach;
 /// The former name of [`PeerStreamReport`].
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::report::PeerStreamReport as LaneReport;
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::report::{PeerStreamReport, SlowSubscriber, SubscribersReport};
 pub use self::requests::{Request, RequestError, Responder, Unit};
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::subscribers::causal::Positions;
 use self::subscribers::causal::Stateless;
 pub use self::subscribers::queue::{Counters, QueueReport};
 pub use self::subscribers::subscriber::{Meter, Subscriber, Subscription};
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub use self::traffic::Traffic;
 use crate::transport::{Inbound, Transport};
 
@@ -102,7 +102,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pub/sub on one node. Cheap to clone; dropping the last clone ends all subscribers and streams.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(clippy), doc(hidden))]
+#[doc(hidden)]
 pub struct PubSub(Arc<Handle>);
 
 /// Stops the hub when the last [`PubSub`] is dropped. Tasks and subscribers hold only the [`Hub`].

@@ -67,7 +67,7 @@ pub enum Error {
     #[error("{0}")]
     Unreachable(String),
     /// The service has no listener. `Node::connect` reports this as [`Self::Refused`].
-    #[cfg_attr(not(clippy), doc(hidden))]
+    #[doc(hidden)]
     #[error("{0}")]
     NoListener(String),
 }
