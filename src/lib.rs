@@ -70,8 +70,7 @@ mod log_filter;
 pub mod node;
 mod server;
 
-// The paths that were released. The API docs show only what a game needs: hidden modules stay
-// public for compatibility, and `cfg_attr` lets Clippy still check their docs.
+// The API docs show only what a game needs.
 pub use quorate_base::{codec, ids, time, variables};
 pub use quorate_data::{command, keyspace, lua as scripts, rdb, resp};
 pub use quorate_disk::{locks as host, log as storage, object_store as bucket};

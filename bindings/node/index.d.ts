@@ -18,8 +18,8 @@ export type { WarningCode } from "./lib/warnings";
  * under the key `quorate`.
  *
  * Without any option, a node joins the fleet of `QUORATE_URL` or `QUORATE_SECRET` if one of them is set. Otherwise it
- * joins the other processes of this user on this machine. An unknown or invalid option is refused with the code
- * `CONFIG`.
+ * joins the other processes of this user on this machine, which in production needs `oneMachine`. An unknown or invalid
+ * option is refused with the code `CONFIG`.
  *
  * ## Environment variables
  *
@@ -37,11 +37,11 @@ export type { WarningCode } from "./lib/warnings";
  *
  * So if you fetch the URL from a secret manager, await that before you create the node.
  *
- * ## The temporary folder
+ * ## The state folder
  *
- * A node needs one writable folder, for a lock file and a copy of the state. Without it, the start fails with an error
- * that names the path. In a read-only container, mount a tmpfs at `/tmp`, as with `docker run --read-only --tmpfs /tmp`
- * or an `emptyDir` in Kubernetes. You can also set both `QUORATE_RENDEZVOUS` and `TMPDIR` to another folder.
+ * A node keeps a journal of the state in the user's state folder, such as `~/.local/state/quorate`, or under
+ * `QUORATE_RENDEZVOUS` if that is set. In a container, point that variable at a volume. A node that cannot write to the
+ * state folder uses the temporary folder, and says so at its start. `docs/fleet/persistence.md` has the details.
  *
  * ## Bundlers
  *
@@ -78,10 +78,18 @@ export interface NodeOptions {
    */
   cluster?: string;
   /**
-   * Identifies the project that this process belongs to. Defaults to the project's folder.
+   * With `true`, all processes of the game run on this machine. `QUORATE_ONE_MACHINE=true` says the same.
    *
-   * Processes on one machine print a warning if they share a cluster but belong to different projects. If you intend
-   * that, give them the same value.
+   * In production, a process without a URL refuses to start unless you say so, or its machine already holds the
+   * cluster. Otherwise a machine on which `QUORATE_URL` was forgotten would serve a cluster of its own. A URL overrides
+   * this option.
+   */
+  oneMachine?: boolean;
+  /**
+   * Identifies the project that this process belongs to. Defaults to the name and folder of its package.
+   *
+   * A process refuses to start if another project on its machine owns the cluster's name. A new release in another
+   * folder is the same project. To let several packages share a cluster, give them the same value.
    */
   project?: string;
   /** The node's name in the status and in logs, in the same format as `cluster`. Defaults to the node's id. */
@@ -101,7 +109,7 @@ export interface NodeOptions {
   secretFile?: string;
   /**
    * A data folder, in which the node keeps its log and snapshots on disk. By default there is none: the state is in
-   * memory, with journals in the temporary folder.
+   * memory, with journals in the state folder.
    */
   dataDir?: string;
   /**
@@ -117,11 +125,10 @@ export interface NodeOptions {
    */
   bootstrapExpect?: number | "fleet";
   /**
-   * How long the state is kept after the last process has ended. That process saves the state when it leaves, and the
-   * next one loads it. Defaults to ten minutes, and with 0 the state is not kept.
+   * Lets the state on this machine expire this long after its last process has ended. With 0 it is not kept at all. By
+   * default it stays until `quorate reset` deletes it.
    *
-   * The copy in a store does not expire. A cluster that is configured with `seeds`, `secret` or `dataDir` instead of a
-   * URL refuses this option.
+   * The copy in a store does not expire. A node that is `alone`, or has a `dataDir` and no URL, refuses this option.
    */
   keepStateMs?: number;
   /**
@@ -191,15 +198,16 @@ export interface NodeOptions {
    * it, a test ignores a URL, secret or store that comes from a `.env` file other than `.env.test`, and prints a
    * warning. Pass `false` to use such a value.
    *
-   * quorate detects `node:test`, Mocha, Jest, Vitest, and main scripts named `*.test.*` or `*.spec.*`. It does not go
-   * by `NODE_ENV`, because staging servers set that too. For another test runner, set `QUORATE_TEST_RUN` to a name for
-   * the run, of up to 30 characters from a-z, 0-9 and `-`.
+   * quorate detects running tests of `node:test`, Mocha, Jest and Vitest, and main scripts named `*.test.*` or
+   * `*.spec.*`. An import of `node:test` is no evidence, and neither is `NODE_ENV`, because staging servers set that
+   * too. A process that only looks like a test refuses to start if it has a URL and `NODE_ENV` is `production`. For
+   * another test runner, set `QUORATE_TEST_RUN` to a name for the run, of up to 30 characters from a-z, 0-9 and `-`.
    *
    * If a test only spawns servers and does not import quorate itself, all servers that one test worker spawns share a
    * cluster.
    */
   isolateTests?: boolean;
-  /** With `true`, the node runs a cluster of one, which no other node joins. This is meant for tests. */
+  /** With `true`, the node runs a cluster of one, which no other node joins and which keeps nothing. */
   alone?: boolean;
   /**
    * Opens a port for the status page, the health checks and the metrics. `true` means `127.0.0.1:7380`. The port is

@@ -22,7 +22,7 @@ pub(super) struct Arguments {
     pub(super) command: AnyCommand,
 }
 
-/// The commands of `npx quorate`. [`Command`] is public and exhaustive, so it cannot grow.
+/// The commands of `npx quorate`.
 #[derive(Debug, Subcommand)]
 pub(super) enum AnyCommand {
     #[command(flatten)]
@@ -45,10 +45,9 @@ pub struct Restore {
     /// backup comes from. That other cluster may keep running, provided that the two do not share a
     /// store's prefix.
     ///
-    /// Without a store, start a process on this machine first, within `keep_state` (10 minutes by
-    /// default). It need not wait for the other machines. Start those when it is ready. With a
-    /// store, the command replaces the stored copy, so you can start the machines at any time and
-    /// in any order.
+    /// Without a store, start a process on this machine first. It need not wait for the other
+    /// machines. Start those when it is ready. With a store, the command replaces the stored copy,
+    /// so you can start the machines in any order.
     ///
     /// The backup replaces the state on all machines. A backup is restored only into an empty data
     /// folder, so move all data folders aside. A node that still has one from before the restore
@@ -135,10 +134,13 @@ pub enum Command {
     /// keys, the age of their last change, and what may be lost. If no copy is left, it says that
     /// every key is lost, and an empty cluster begins.
     ///
-    /// The command warns first if most voters are silent, since they may only be cut off. On a
-    /// terminal it then asks, unless you add `--yes`. In a script it goes on without asking. It is
-    /// refused if a leader still has a majority, or if a node is alive but cannot be asked. With a
-    /// store, it also considers the stored copy, and is refused until the lease has expired.
+    /// The command asks first, and warns if most voters are silent, since they may only be cut off.
+    /// Without a terminal it needs `--yes`. It is refused if a leader still has a majority, or if a
+    /// node is alive but cannot be asked. With a store, it also considers the stored copy, and is
+    /// refused until the lease has expired.
+    ///
+    /// It also ends the wait of a new fleet for a listed machine that does not answer. The cluster
+    /// then begins empty, and yields if that machine brings a state.
     ///
     /// To choose the node yourself, add `--node` or `--http`. Compare the nodes' status, and take
     /// the highest `raft.last_log_term`; among equals, take the highest `raft.last_log`.
@@ -171,6 +173,32 @@ pub enum Command {
     /// that.
     #[command(after_help = NODE_SELECTION_HELP)]
     Backup(Backup),
+    /// Delete the state that a stopped cluster has on this machine.
+    ///
+    /// Run it as the cluster's user, with the same `QUORATE_RENDEZVOUS`, and on each of its
+    /// machines. A machine that keeps its copy brings the state back. The command deletes neither a
+    /// data folder nor the copy in a store, and leaves backups and the files of a split alone.
+    ///
+    /// It lists what it will delete, and asks first. Without a terminal it needs `--yes`. Without
+    /// an argument, it chooses the fleet of `QUORATE_URL`, or else the machine's only state.
+    Reset(Reset),
+}
+
+/// The arguments of `reset`.
+#[derive(Clone, Debug, Args)]
+pub struct Reset {
+    /// The cluster's folder, as the node's log names it, or the cluster's name
+    #[arg(value_name = "FOLDER", conflicts_with_all = ["url", "cluster"])]
+    pub(super) folder: Option<PathBuf>,
+    /// The URL of a fleet [default: QUORATE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(super) url: Option<String>,
+    /// The name of a cluster, whatever its secret is
+    #[arg(long, value_name = "NAME")]
+    pub(super) cluster: Option<Label>,
+    /// Do not ask
+    #[arg(long)]
+    pub(super) yes: bool,
 }
 
 /// The flags that choose a node.
@@ -193,7 +221,7 @@ pub(super) struct NodeSelector {
     /// The name of a cluster on this machine, or that of the fleet if its URL has none.
     ///
     /// To find a cluster on this machine, run the command as the game's user, with the same
-    /// `QUORATE_RENDEZVOUS` and `TMPDIR`.
+    /// `QUORATE_RENDEZVOUS`. For a systemd service, set that to `quorate` in its state directory.
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
     /// The name or id of the node to ask [default: a ready node, or else the one with the newest
@@ -318,7 +346,7 @@ pub struct Recover {
     /// Only say which state the cluster would continue from, and how old it is
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Do not ask whether the silent voters are gone for good
+    /// Do not ask whether the missing machines are gone for good
     #[arg(long)]
     pub(super) yes: bool,
 }

@@ -1,4 +1,5 @@
-//! Operator commands: `status`, `doctor`, `keygen`, `backup`, `restore`, `recover` and `chaos`.
+//! Operator commands: `status`, `doctor`, `keygen`, `backup`, `restore`, `recover`, `reset` and
+//! `chaos`.
 //!
 //! Shared by the `quorate` program and `npx quorate`. Only `restore` starts a node. Usage errors
 //! are [`Failure::Usage`], all others [`Failure::Fatal`]; each prints one line to standard error.
@@ -20,6 +21,7 @@ mod fleet;
 pub mod http;
 mod https;
 mod recover;
+mod reset;
 mod restore;
 mod status;
 mod target;
@@ -27,12 +29,12 @@ mod target;
 mod tests;
 mod token;
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 use clap::Parser;
 use quorate_net::transport::Secret;
 
-pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Restore, Status};
+pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Reset, Restore, Status};
 pub use self::chaos::Chaos;
 use crate::node::StartError;
 use crate::node::config::Url;
@@ -88,6 +90,7 @@ impl Command {
             Self::Status(flags) if flags.watch => status::watch(flags),
             Self::Status(flags) => answer(&status::status(flags)?),
             Self::Recover(flags) => answer(&recover::recover(flags)?),
+            Self::Reset(flags) => answer(&reset::reset(flags, &target::Environment::read())?),
             Self::Backup(flags) => answer(&backup::backup(flags)?),
         }
     }
@@ -140,6 +143,17 @@ pub fn answer(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let result = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     result.map_err(|error| Failure::Fatal(format!("cannot write to standard output: {error}")))
+}
+
+/// Asks the user whether to go on. Without a terminal, nobody can answer.
+fn confirm(question: &str) -> Result<(), Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(Failure::Usage(format!("{question} Nothing was changed; add --yes to go on")));
+    }
+    drop(write!(io::stderr().lock(), "{question} [y/N] "));
+    let mut answer = String::new();
+    let is_yes = io::stdin().read_line(&mut answer).is_ok() && answer.starts_with(['y', 'Y']);
+    is_yes.then_some(()).ok_or_else(|| Failure::Fatal("nothing was changed".to_owned()))
 }
 
 /// Replaces terminal control characters with `?`.

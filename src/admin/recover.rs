@@ -1,6 +1,6 @@
 //! `quorate recover`: continues the cluster from one node after a permanent loss of the majority.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use super::arguments::Recover;
 use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::Environment;
-use super::{Failure, plain};
+use super::{Failure, confirm, plain};
 use crate::node::operator::Request;
 
 pub(super) fn recover(arguments: &Recover) -> Result<String, Failure> {
@@ -17,9 +17,9 @@ pub(super) fn recover(arguments: &Recover) -> Result<String, Failure> {
     let connection = Connection::open(&arguments.choice, NodePreference::Newest, &environment)?;
     if let Some(warning) = connection.json(Request::Status).ok().as_ref().and_then(warning) {
         drop(writeln!(io::stderr().lock(), "quorate: {warning}"));
-        if !arguments.dry_run && !arguments.yes && io::stdin().is_terminal() {
-            confirm()?;
-        }
+    }
+    if !arguments.dry_run && !arguments.yes {
+        confirm("Are the missing machines gone for good, with the writes that only they have?")?;
     }
     execute(&connection, request)
 }
@@ -41,13 +41,6 @@ fn warning(status: &Value) -> Option<String> {
             silent.join(", ")
         )
     })
-}
-
-fn confirm() -> Result<(), Failure> {
-    drop(write!(io::stderr().lock(), "Are they gone for good? [y/N] "));
-    let mut answer = String::new();
-    let is_yes = io::stdin().read_line(&mut answer).is_ok() && answer.starts_with(['y', 'Y']);
-    is_yes.then_some(()).ok_or_else(|| Failure::Fatal("nothing was changed".to_owned()))
 }
 
 pub(super) fn execute(connection: &Connection, request: Request) -> Result<String, Failure> {
@@ -83,7 +76,7 @@ fn format_report(response: &Value, node: &str) -> String {
             "{outcome} an empty cluster, because no copy of the state is in reach.\n\
              All keys, saved rooms and functions are lost, and so are the users and settings that commands made.\n\
              The running nodes join that cluster, and restore their bound state.\n\
-             If the earlier replicas come back, their state prevails, and the newer keys are merged into it.\n"
+             If a machine comes back with the earlier state, the two are merged.\n"
         );
     }
     let outcome = match is_dry_run {

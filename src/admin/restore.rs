@@ -16,7 +16,7 @@ use super::arguments::Restore;
 use super::target::{self, Environment};
 use super::{Failure, answer, runtime};
 use crate::node::Config;
-use crate::node::rendezvous::{Options, lookup};
+use crate::node::rendezvous::Options;
 use crate::node::store::RESTORE_TIME_MARK;
 use crate::server::Ports;
 
@@ -32,8 +32,6 @@ impl Restore {
     pub(super) fn restore(&self, environment: &Environment) -> Result<String, Failure> {
         let mut config = self.config.as_deref().map(read_config).transpose()?.unwrap_or_default();
         config.node.restore = Some(self.source(environment)?);
-        // `lock_dir` then defaults to the state folder, which is how that folder is found below.
-        config.node.lock_dir = None;
         let is_durable = config.node.data_dir.is_some();
         let options = self.options(environment, is_durable)?;
         let name = self.cluster.as_ref().unwrap_or(&config.cluster.id).to_string();
@@ -57,16 +55,8 @@ impl Restore {
         {
             return Ok(format!("{summary}\n"));
         }
-        let folder = node.config().node.lock_dir.clone().unwrap_or_default();
-        let folder_path = folder.display();
-        if !lookup::has_state(&folder) {
-            return Err(Failure::Fatal(format!(
-                "cannot store the state in {folder_path}: the disk is full, or the state exceeds 1 GiB"
-            )));
-        }
-        Ok(format!(
-            "{summary}, in {folder_path}\nStart a process on this machine first, within keep_state (10 minutes by default).\n"
-        ))
+        node.unsaved().map_or(Ok(()), |why| Err(Failure::Fatal(why)))?;
+        Ok(format!("{summary}\nStart a process on this machine first.\n"))
     }
 
     /// Returns the value of `node.restore`.
@@ -85,7 +75,7 @@ impl Restore {
     }
 
     fn options(&self, environment: &Environment, is_durable: bool) -> Result<Options, Failure> {
-        let options = Options::default().folder(&environment.folder).local();
+        let options = Options::default().in_root(environment.root.clone()).local().one_machine();
         let usage = |text: &str| Err(Failure::Usage(text.to_owned()));
         let Some(url) = self.url.as_ref().or(environment.url.as_ref()) else {
             if self.cluster.is_none() && self.config.is_none() {

@@ -2,20 +2,19 @@
 //!
 //! Never guesses between several clusters: the error lists their names.
 
-use std::path::PathBuf;
-
 use quorate_base::ids::Label;
 use quorate_base::variables;
 
 use super::Failure;
 use crate::node::config::Url;
+use crate::node::rendezvous::Root;
 use crate::node::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
 
 /// A command's inputs other than its flags.
 #[derive(Clone, Debug)]
 pub(super) struct Environment {
     pub(super) url: Option<String>,
-    pub(super) folder: PathBuf,
+    pub(super) root: Root,
     /// The URL of the `quorate` program's default HTTP port.
     pub(super) http: String,
 }
@@ -26,8 +25,8 @@ impl Environment {
         let url = url.filter(|text| !text.trim().is_empty());
         // Without the folder in which this machine's processes meet, there are no local clusters to
         // find.
-        let folder = crate::node::rendezvous::default_folder().unwrap_or_default();
-        Self { url, folder, http: "http://127.0.0.1:7380".to_owned() }
+        let root = Root::locate().unwrap_or_default();
+        Self { url, root, http: "http://127.0.0.1:7380".to_owned() }
     }
 }
 
@@ -45,7 +44,7 @@ pub(super) fn find(
     name: Option<&Label>,
     environment: &Environment,
 ) -> Result<Target, Failure> {
-    let clusters = running_clusters(&environment.folder);
+    let clusters = running_clusters(&environment.root);
     if let Some(test_fleet) = variables::text(variables::TEST_FLEET) {
         return find_fleet(&test_fleet, None, &clusters);
     }
@@ -155,6 +154,6 @@ fn not_found(
         if clusters.is_empty() { String::new() } else { format!(", only {}", names(clusters)) };
     Failure::Fatal(format!(
         "no cluster{quoted_name} runs in {}{others}. Use the user and the QUORATE_RENDEZVOUS of the game, or set QUORATE_URL",
-        environment.folder.display()
+        environment.root.path().display()
     ))
 }

@@ -14,7 +14,7 @@ use super::program::embedded;
 use super::start::{Discovery, Preference, read_config_file};
 use super::{Error, ErrorKind, Result, TickHandle};
 use crate::node::config::Url;
-use crate::node::rendezvous;
+use crate::node::rendezvous::{self, Project};
 use crate::node::{Config, DeploySetup, Node};
 use crate::server::{Ports, Tls};
 
@@ -56,6 +56,8 @@ pub struct Builder {
     cluster: Option<String>,
     url: Option<Url>,
     is_alone: bool,
+    is_one_machine: bool,
+    project: Option<Project>,
     folder: Option<PathBuf>,
     keep_state: Option<Duration>,
     restore: Option<PathBuf>,
@@ -103,9 +105,29 @@ impl Builder {
         self
     }
 
-    /// Starts an empty cluster of one, and ignores `QUORATE_URL`. Use it in tests.
+    /// Starts an empty cluster of one that keeps nothing, and ignores `QUORATE_URL`. Use it in tests.
     pub const fn alone(mut self) -> Self {
         self.is_alone = true;
+        self
+    }
+
+    /// Declares that the cluster has only this machine. `QUORATE_ONE_MACHINE=true` does the same,
+    /// and a URL overrides both.
+    ///
+    /// On a hosting platform, or with `NODE_ENV=production`, a process without a URL needs this,
+    /// unless its machine already has such a cluster. It could otherwise serve a cluster of its own
+    /// because a variable was forgotten.
+    pub const fn one_machine(mut self) -> Self {
+        self.is_one_machine = true;
+        self
+    }
+
+    /// Names the project that this program belongs to. Without a URL, it refuses to start if its
+    /// machine has a cluster of the same name that belongs to another project.
+    ///
+    /// Under `cargo run`, the default is the workspace's folder. Otherwise there is no check.
+    pub fn project(mut self, name: &str) -> Self {
+        self.project = Some(Project::named(name));
         self
     }
 
@@ -178,15 +200,15 @@ impl Builder {
         self
     }
 
-    /// Sets the folder in which the processes of this machine meet, in place of
-    /// `QUORATE_RENDEZVOUS`. It must be on a local disk.
+    /// Sets the folder in which the processes of this machine meet and keep their journals, in
+    /// place of `QUORATE_RENDEZVOUS`. It must be on a local disk.
     pub fn folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.folder = Some(folder.into());
         self
     }
 
-    /// Sets how long the state outlives the last process of this machine. The default is ten
-    /// minutes. With zero, nothing is saved.
+    /// Lets the state on this machine expire once no process has run there for `time`. By default
+    /// it stays until `quorate reset` deletes it. With zero, nothing is saved.
     pub const fn keep_state(mut self, time: Duration) -> Self {
         self.keep_state = Some(time);
         self
@@ -222,7 +244,8 @@ impl Builder {
     /// knows no grace period.
     ///
     /// # Errors
-    /// Returns [`ErrorKind::Config`] if an option, file or port is unusable, and
+    /// Returns [`ErrorKind::Config`] if an option, file or port is unusable, or if the process
+    /// would serve another cluster than the intended one, and
     /// [`ErrorKind::Unavailable`] if this machine's processes do not reply within 30 s or the node
     /// stops before it is ready.
     ///
@@ -291,15 +314,26 @@ impl Builder {
         }
         let preference = if is_alone { Preference::Alone } else { Preference::Embedded };
         let discovery = Discovery::choose(&mut config, url, preference)?;
-        if matches!(discovery, Discovery::Configured) && (folder.is_some() || keep_state.is_some())
+        let has_journals = !is_alone && config.node.data_dir.is_none();
+        if matches!(discovery, Discovery::Configured)
+            && !has_journals
+            && (folder.is_some() || keep_state.is_some())
         {
             return Err(config_error(
-                "folder and keep_state are for processes that find each other by themselves; set node.data_dir instead",
+                "folder and keep_state are for journals, which a node that is alone or has only a data folder does not keep",
             ));
         }
         let mut options = rendezvous::Options::default();
         options = folder.as_deref().into_iter().fold(options, rendezvous::Options::folder);
         options = keep_state.into_iter().fold(options, rendezvous::Options::keep_state);
+        let project = self.project.or_else(Project::of_cargo);
+        options = project.into_iter().fold(options, rendezvous::Options::project);
+        if self.is_one_machine {
+            options = options.one_machine();
+        }
+        if is_alone {
+            options = options.keep_state(Duration::ZERO);
+        }
         let (is_shared, has_store) = match &discovery {
             Discovery::Fleet(url) => (true, url.store_or_variable()?.is_some()),
             Discovery::Configured => (config.can_be_joined(), false),

@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::path::Path;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_base::codec;
 pub use quorate_base::signals::Signals;
@@ -62,7 +63,7 @@ impl Discovery {
     /// Chooses how the node finds its cluster, and applies the URL, if any, to `config`.
     ///
     /// # Errors
-    /// Fails if `QUORATE_URL` is invalid, or a node that is alone has a URL.
+    /// Fails if `QUORATE_URL` is invalid or conflicts with `config`, or a node that is alone has a URL.
     pub fn choose<R, H>(
         config: &mut File<R, H>,
         url: Option<Url>,
@@ -79,7 +80,9 @@ impl Discovery {
             (_, None) => Url::from_env_for(config)?,
             (_, url) => url,
         };
-        if let Some(url) = url {
+        if let Some(mut url) = url {
+            url.refuse_other_secret(config)?;
+            url.given_name = Some(config.cluster.id.clone());
             url.apply(config);
             return Ok(Self::Fleet(Box::new(url)));
         }
@@ -107,8 +110,9 @@ impl Discovery {
 
     /// Starts the node, which may not be ready yet. The caller then opens `ports`.
     ///
-    /// A fleet node needs DNS to find its own address. While it waits, the HTTP port answers health
-    /// checks, and `cancel` ends the start with [`rendezvous::Error::Stopped`].
+    /// A fleet node needs DNS to find its own address, and `cancel` ends that wait with
+    /// [`rendezvous::Error::Stopped`]. The HTTP port answers health checks meanwhile, and while a
+    /// node with a configuration loads its state.
     pub fn start<'a>(
         self,
         config: Config,
@@ -117,22 +121,23 @@ impl Discovery {
         cancel: Option<BoxFuture<'a, ()>>,
     ) -> BoxFuture<'a, Result<Node, rendezvous::Error>> {
         let start = Box::pin(async move {
-            let name = config.cluster.id.clone();
-            match self {
+            let start = match self {
                 Self::Configured => {
                     if config.cluster.is_fleet() && !config.can_be_joined() {
                         tracing::warn!(
                             "bootstrap_expect asks for a fleet, but without QUORATE_URL or a secret this node stays alone"
                         );
                     }
-                    Ok(Node::start(config).await?)
+                    options.begin_configured(config).boxed()
                 }
-                Self::Local => options.local().begin(name.as_str(), config).await,
-                Self::Fleet(url) => tokio::select! {
-                    biased;
-                    node = options.begin_in_fleet(&url, config, cancel) => node,
-                    never = http::startup::serve(ports.http.as_ref(), &ports.http_access) => match never {},
-                },
+                // The processes of the machine may share the port, and one of them may be serving.
+                Self::Local => return options.begin_on_machine(config).boxed().await,
+                Self::Fleet(ref url) => options.begin_in_fleet(url, config, cancel).boxed(),
+            };
+            tokio::select! {
+                biased;
+                node = start => node,
+                never = http::startup::serve(ports.http.as_ref(), &ports.http_access) => match never {},
             }
         });
         Box::pin(async move {

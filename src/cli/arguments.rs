@@ -46,8 +46,12 @@ pub(crate) enum Command {
     ///
     /// With `QUORATE_URL`, the node joins that fleet. If your game names its cluster, the URL must
     /// have that name too, or the node assumes the name `quorate` and is refused. If the default
-    /// Redis and HTTP ports are in use, it takes the next free ones. A node with seeds or a secret
-    /// of its own ignores the variable, and logs a warning.
+    /// Redis and HTTP ports are in use, it takes the next free ones. A node that also has another
+    /// secret of its own refuses to start.
+    ///
+    /// The state stays in a journal in the user's state folder, or in `QUORATE_RENDEZVOUS`, until
+    /// `quorate reset` deletes it. Servers without peers each have their own, which they find again
+    /// by the address of their Redis port, or else by their working directory.
     ///
     /// SIGTERM or SIGINT stops the node. It hands its leadership and its vote over, and only then
     /// closes its Redis port. A write that has begun still gets its reply, so a client that reads
@@ -148,22 +152,18 @@ pub(crate) struct Serve {
     /// A node to join through; may be given several times.
     ///
     /// Seeds and `--secret-file` configure a cluster without a URL. Every node needs the same
-    /// secret file, and the address of at least one other node. Such nodes write no journals, so
-    /// without `--data-dir` the state ends with the last process.
+    /// secret file, and the address of at least one other node.
     #[arg(long = "seed", value_name = "HOST:PORT")]
     pub(crate) seeds: Vec<String>,
-    /// Form the cluster NAME with this user's other processes on this machine. They find each other
-    /// through a folder among the temporary files, or through the one that `QUORATE_RENDEZVOUS`
-    /// names.
+    /// Form the cluster NAME with this user's other processes on this machine.
     ///
-    /// The folder is `quorate-UID` by default. It holds the cluster's secret, the addresses of the
-    /// processes and their journals, for a state of up to 1 GiB. To run several nodes, add `--resp
+    /// They find each other through the folder of their journals. To run several nodes, add `--resp
     /// 127.0.0.1:0 --http 127.0.0.1:0`, where port 0 means any free port.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["seeds", "bootstrap_expect", "data_dir", "restore"])]
     pub(crate) rendezvous: Option<String>,
-    /// With --rendezvous: how long the state is kept after the last process has ended. A process
-    /// that starts within that time loads it; 0s keeps nothing [default: 10m]
-    #[arg(long, value_name = "TIME", requires = "rendezvous", value_parser = duration)]
+    /// Let the state on this machine expire once no process has run here for this long; 0s keeps
+    /// nothing [default: no limit]
+    #[arg(long, value_name = "TIME", conflicts_with = "data_dir", value_parser = duration)]
     pub(crate) keep_state: Option<Duration>,
     /// How many nodes must meet before they bootstrap a new cluster; with `fleet`, a node
     /// bootstraps if none of its seeds is in a cluster
@@ -175,19 +175,16 @@ pub(crate) struct Serve {
     /// The file with the cluster secret, as `quorate keygen` writes it
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
-    /// Keep the log and the snapshots in this folder, so that the state survives a restart of all
-    /// nodes.
+    /// Keep the log and the snapshots in this folder, so that no acknowledged write is lost in a
+    /// power cut of all nodes.
     ///
     /// Each process needs its own folder. It also holds the node's id, so the node keeps its
     /// identity under a new address. Use a URL or seeds even on one machine, where the host can be
     /// 127.0.0.1; otherwise each process is a cluster of its own. If the disk is full, fails or is
     /// damaged, the node stops with an error that names the file and the cause.
     ///
-    /// Set `vote=false` or `copy=never` in the URL of every node that has no data folder. Otherwise
-    /// such a node may vote, and the others report that an acknowledged write may not be on disk.
-    /// After a lost majority, that fleet may continue from a journal. The nodes with data folders
-    /// then rejoin it, and keep their old files as `yielded-...` until this happens again; you may
-    /// delete those. Below feature level 4, they stop instead.
+    /// While any member has a data folder, only such nodes vote. The cluster therefore halts while
+    /// most of them are down, however many other nodes run.
     ///
     /// The folder may also hold your own files. If quorate needs a name that one of them has, it
     /// fails with an error that names the file.
@@ -197,9 +194,9 @@ pub(crate) struct Serve {
     /// URL or --seed.
     ///
     /// Use this for one start of one process, and never leave it in a service definition. A data
-    /// folder must be empty. To read a file in a separate node, unset `QUORATE_URL`,
-    /// `QUORATE_SECRET` and `QUORATE_STORE`. See `quorate restore --help` for what a backup brings
-    /// back.
+    /// folder must be empty, and a server without peers must have no state. To read a file in a
+    /// separate node, add `--keep-state 0s`, and unset `QUORATE_URL`, `QUORATE_SECRET` and
+    /// `QUORATE_STORE`. See `quorate restore --help` for what a backup brings back.
     ///
     /// RDB files of Redis 2.4 to 8.8 and of Valkey up to 9.1 are accepted, including their
     /// functions. A file is refused if it has a later RDB version, an array of Redis 8.8, a key
@@ -391,7 +388,7 @@ mod tests {
             "serve --http 127.0.0.1:1 --no-http",
             "serve --rendezvous game --seed h:1",
             "serve --rendezvous game --keep-state 90",
-            "serve --keep-state 90s",
+            "serve --keep-state 90s --data-dir d",
             "serve --tls-cert-file c",
             "serve --https",
             "serve --resp localhost",

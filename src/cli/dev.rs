@@ -1,9 +1,10 @@
 //! `quorate dev`: runs a whole cluster in one process, for trying quorate out.
 //!
-//! The cluster listens on loopback only, and its secret is never stored.
+//! The cluster listens on loopback only, and neither its secret nor its state is stored.
 
 use std::io::{self, Write};
 use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
 
 use futures_util::future::{join_all, select_all, try_join_all};
 use quorate::admin::new_secret;
@@ -21,11 +22,10 @@ pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
     file_limit::raise(configs.iter().map(|config| config.resp.files_needed()).sum());
     runtime(None)?.block_on(async {
         let mut signals = listen_for_shutdown()?;
-        let starts = try_join_all(
-            configs
-                .into_iter()
-                .map(|config| RunningNode::start(config, Discovery::Configured, None)),
-        );
+        let starts =
+            try_join_all(configs.into_iter().map(|config| {
+                RunningNode::start(config, Discovery::Configured, Some(Duration::ZERO))
+            }));
         let Some(started) = signals.interruptible(starts).await else { return Ok(()) };
         let nodes = started?;
         if let Some(failure) = signals.interruptible(run_until_failure(&nodes)).await {

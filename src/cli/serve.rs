@@ -97,7 +97,8 @@ impl RunningNode {
         keep_state: Option<Duration>,
     ) -> Result<Self, Failure> {
         let (config, resp, http) = settings.split();
-        let options = keep_state.into_iter().fold(Options::default(), Options::keep_state);
+        let options = Options::default().server(resp.enabled.then_some(resp.listen));
+        let options = keep_state.into_iter().fold(options, Options::keep_state);
         let mut ports = Ports::default();
         (ports.http, ports.http_access) = (Some(http.base.clone()), http.extension.clone());
         let node = discovery.start(config, options, &ports, None).await;

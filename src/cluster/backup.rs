@@ -9,20 +9,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use quorate_base::codec;
 use quorate_base::ids::NodeId;
 use quorate_base::task;
 use quorate_base::time::{Timestamp, UnixOffset};
 use quorate_data::colyseus_keys::warning_of_unseen;
-use quorate_data::command::{self, Action, Entry, Level};
+use quorate_data::command::{self, Action, Entry};
 use quorate_data::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
 use quorate_data::rdb::{self, FileReader, LeftOut};
 use quorate_disk::log::{self, BackupFile, Encoder};
 use quorate_raft::error::Error;
 use quorate_raft::replica::history::History;
 use quorate_raft::replica::raft::{SnapshotMeta, foreign_id};
-use quorate_raft::replica::record::{Position, Record};
+use quorate_raft::replica::record::Position;
 use quorate_raft::replica::recorder::Recorder;
 use tokio::sync::{mpsc, watch};
 
@@ -87,6 +86,8 @@ pub struct Backup {
     /// Index of the last entry included.
     index: u64,
     keyspace: Keyspace,
+    /// The history that a cluster from this state continues. Without one, it replaces all others.
+    history: Option<History>,
 }
 
 impl Backup {
@@ -102,10 +103,21 @@ impl Backup {
         if file.fill_buf().is_ok_and(rdb::is_file) {
             return Self::read_redis(path, file, limits);
         }
-        let mut backup = Self::read_with_sessions(path, limits)?;
-        backup.keyspace.end_all_sessions();
-        backup.keyspace.set_attachment(None);
-        Ok(backup)
+        Ok(Self::read_with_sessions(path, limits)?.detached())
+    }
+
+    /// Drops what belongs to the former cluster's processes and to its store.
+    #[doc(hidden)]
+    pub fn detached(mut self) -> Self {
+        self.keyspace.end_all_sessions();
+        self.keyspace.set_attachment(None);
+        self
+    }
+
+    /// Makes a cluster that begins with this state the next formation of `history`.
+    #[doc(hidden)]
+    pub fn continuing(self, history: History) -> Self {
+        Self { history: Some(history), ..self }
     }
 
     #[doc(hidden)]
@@ -121,7 +133,7 @@ impl Backup {
             restore.feed(&chunk?).map_err(content)?;
         }
         let keyspace = restore.finish().map_err(content)?;
-        Ok(Self { index: meta.last_log_id.map_or(0, |id| id.index()), keyspace })
+        Ok(Self::new(meta.last_log_id.map_or(0, |id| id.index()), keyspace))
     }
 
     /// Reads the log position from a saved state's header. Lists the voters, which may have later
@@ -141,18 +153,13 @@ impl Backup {
 
     #[doc(hidden)]
     pub const fn new(index: u64, keyspace: Keyspace) -> Self {
-        Self { index, keyspace }
+        Self { index, keyspace, history: None }
     }
 
     #[doc(hidden)]
     pub fn apply(&mut self, index: u64, entry: &Entry) {
         self.keyspace.apply(index, entry);
         self.index = index;
-    }
-
-    #[doc(hidden)]
-    pub const fn level(&self) -> Level {
-        self.keyspace.level()
     }
 
     #[doc(hidden)]
@@ -221,7 +228,7 @@ impl Backup {
         if let Some(warning) = warning_of_unseen(keyspace.snapshot().stored_keys()) {
             tracing::warn!("{}: {warning}", place());
         }
-        Ok(Self { index: 1, keyspace })
+        Ok(Self::new(1, keyspace))
     }
 }
 
@@ -271,35 +278,13 @@ impl Consensus {
         self.shared.voters.is_leave_confirmed()
     }
 
-    /// Returns a backup of this stopped node's state, or `None` if another node has taken over.
-    ///
-    /// If this was the last node, the backup has every acknowledged write.
-    ///
-    /// # Errors
-    /// When the log cannot be read to its end.
-    pub async fn last_state(&self) -> Result<Option<mpsc::Receiver<Bytes>>, Error> {
-        if self.is_relieved() {
-            return Ok(None);
-        }
-        self.state_at_stop().await.map(Some)
-    }
-
-    /// Like [`Consensus::last_state`], even if another node has taken over.
+    /// Encodes the current state as a backup. Calls `under_lock` with the applied index while no
+    /// entry can be applied.
     #[doc(hidden)]
-    pub fn state_at_stop(&self) -> BoxFuture<'_, Result<mpsc::Receiver<Bytes>, Error>> {
-        Box::pin(async move {
-            self.shared.drain_log().await?;
-            Ok(self.encode_state(|_, _| {}))
-        })
-    }
-
-    /// Encodes the current state as a backup. Calls `under_lock` with the applied index and the
-    /// feature level while no entry can be applied.
-    #[doc(hidden)]
-    pub fn encode_state(&self, under_lock: impl FnOnce(u64, Level)) -> mpsc::Receiver<Bytes> {
+    pub fn encode_state(&self, under_lock: impl FnOnce(u64)) -> mpsc::Receiver<Bytes> {
         let state = &self.shared.replica.state;
         let snapshot = state.with(|keyspace| {
-            under_lock(state.applied_index(), keyspace.level());
+            under_lock(state.applied_index());
             keyspace.snapshot()
         });
         // Read the position after the snapshot, so that it is not behind the snapshot's content.
@@ -325,12 +310,6 @@ impl Consensus {
     #[doc(hidden)]
     pub fn watch_history(&self) -> watch::Receiver<History> {
         self.shared.replica.links.watch_history()
-    }
-
-    /// Returns a copy of the state on this machine that is newer than this node's log.
-    #[doc(hidden)]
-    pub fn newer_copy(&self) -> BoxFuture<'_, Option<Record>> {
-        Box::pin(async move { self.shared.newer_copy().await })
     }
 
     /// Passes this stopped node's unapplied entries to the recorder, since another node may have
@@ -372,8 +351,11 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::Fatal`] when this node has a state of its own, or the engine refuses.
-    pub async fn form_from(&self, backup: Backup) -> Result<(), Error> {
-        formation::restore(&self.shared, backup.into_parts(), 0).await
+    pub async fn form_from(&self, mut backup: Backup) -> Result<(), Error> {
+        let Some(history) = backup.history.take() else {
+            return formation::restore(&self.shared, backup.into_parts(), 0).await;
+        };
+        formation::resume_alone(&self.shared, backup.into_parts(), history).await
     }
 }
 

@@ -13,6 +13,7 @@ use quorate_base::codec;
 use quorate_base::ids::{FormationId, GroupId, NodeId};
 use quorate_base::ordered::{ColdSort, OrdMap};
 use quorate_base::time::Reading;
+use quorate_data::keyspace::Keyspace;
 use quorate_disk::locks::Evidence;
 use quorate_net::transport::{Class, Peer, Purpose, Transport};
 use quorate_raft::replica::elections::{self, Hold};
@@ -34,7 +35,9 @@ impl Consensus {
     pub fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {
         let mut members = self.shared.requests.members();
         members.extend(self.shared.with_machine(|it, facts| it.members_of_move(facts)));
-        self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
+        let replica = &self.shared.replica;
+        let is_member = |node| members.contains_key(&node);
+        replica.links.peers.update_traits(traits, is_member, &replica.voters());
     }
 
     /// Records the machines of the nodes that gossip does not reach.
@@ -119,13 +122,15 @@ impl Consensus {
         self.shared.machine().verdict() == Some(&Verdict::Bootstrap)
     }
 
-    /// Bootstraps an empty cluster if all `others` promise to join it.
+    /// Bootstraps a cluster if all `others` promise to join it. It begins with `first`, which is a
+    /// state and its index, or else empty. Returns `true` if it has begun.
     pub fn bootstrap<'a>(
         &'a self,
         others: &'a [Candidate],
         origin: Origin,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { formation::bootstrap(&self.shared, others, origin).await })
+        first: Option<(u64, Keyspace)>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { formation::bootstrap(&self.shared, others, origin, first).await })
     }
 
     /// Starts a cluster from a backup, superseding every copy in the fleet.
@@ -158,6 +163,11 @@ impl Consensus {
 
     pub fn is_durable(&self) -> bool {
         self.shared.replica.log.is_durable()
+    }
+
+    /// Returns `true` if this node keeps a journal, and has applied entries that are in none.
+    pub fn is_journal_behind(&self) -> bool {
+        self.shared.replica.state.recorder.get().is_some_and(|it| it.is_behind())
     }
 
     pub fn has_in_memory_voter(&self) -> bool {
@@ -277,9 +287,9 @@ impl Consensus {
         let ours = self.shared.replica.links.formation();
         let rivals = self.shared.machine().lasting_rivals(Instant::now());
         let remedy = if self.shared.is_pinned() {
-            "Neither yields if each has a data folder or a node of release 0.2.0. Back one of them up, stop it, and start its nodes with empty data folders"
+            "Neither yields if each has a data folder. Back one of them up, stop it, and start its nodes with empty data folders"
         } else {
-            "One yields as soon as it reaches a leader of the other that is newer than release 0.2.0"
+            "One yields as soon as it reaches a leader of the other"
         };
         let describe = |(other, at)| {
             let text = format!(

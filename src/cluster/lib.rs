@@ -396,7 +396,7 @@ impl Consensus {
     /// # Errors
     /// [`Error::Fatal`] when the engine refuses.
     pub async fn form_alone(&self) -> Result<(), Error> {
-        formation::form_alone(&self.shared).await
+        formation::form_alone(&self.shared, Origin::Established).await
     }
 
     /// Tries to join the cluster of `others`, or to bootstrap one once `expect` is met.

@@ -43,7 +43,7 @@ use super::drain::Drain;
 use super::dumps::{Dumps, dump_path};
 use super::events::EventBus;
 use super::fleet::{
-    BootstrapMode, Fleet, FleetSetup, Machine, deployment_fact, fnv1a, initial_facts,
+    BootstrapMode, Fleet, FleetSetup, FormerState, Machine, deployment_fact, fnv1a, initial_facts,
 };
 use super::handles::Handles;
 use super::hosting::{GameServer, Readiness, Start, StartStage};
@@ -82,12 +82,29 @@ pub struct Parts {
     pub witness: Option<Arc<dyn TestHook>>,
 }
 
+/// What a node gets from the folders of its machine.
+pub(crate) struct Footing {
+    pub(crate) copy: CopyMode,
+    /// Set for a node that has peers and keeps journals.
+    pub(crate) machine: Option<Arc<dyn Machine>>,
+    /// The state of a cluster that has only this machine, from which the node continues.
+    pub(crate) state: Option<Backup>,
+    pub(crate) former: Option<FormerState>,
+}
+
+impl Footing {
+    pub(crate) const fn new(copy: CopyMode) -> Self {
+        Self { copy, machine: None, state: None, former: None }
+    }
+}
+
 impl Node {
     /// Starts a node that bootstraps a cluster, joins one through its seeds, or waits for
     /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
     ///
-    /// Unlike [`rendezvous::start`](crate::node::rendezvous::start), this ignores `QUORATE_URL` and
-    /// `QUORATE_STORE`. Under `quorate chaos`, a node with seeds or credentials joins the test fleet.
+    /// This call uses only `config`. Unlike [`Node::builder`], it ignores `QUORATE_URL` and
+    /// `QUORATE_STORE`, and keeps nothing on the machine unless `config` has a data folder. Under
+    /// `quorate chaos`, a node with seeds or credentials joins the test fleet.
     ///
     /// # Errors
     /// Fails if the configuration, a file it names, the data folder or the cluster port is
@@ -99,27 +116,27 @@ impl Node {
                 url.apply(&mut config);
                 copy = url.copy.or(copy);
             }
-            Self::start_on_system(config, None, copy.unwrap_or(CopyMode::Always)).await
+            Self::start_on_system(config, None, Footing::new(copy.unwrap_or(CopyMode::Always)))
+                .await
         })
     }
 
-    /// Starts a node on the real system. A fleet node passes its bound socket and its machine.
+    /// Starts a node on the real system. Without a `socket`, it binds one.
     pub(crate) async fn start_on_system(
         config: Config,
-        fleet_parts: Option<(Socket, Arc<dyn Machine>)>,
-        copy: CopyMode,
+        socket: Option<Socket>,
+        footing: Footing,
     ) -> Result<Self, StartError> {
         config.check()?;
         let open = || config.node.data_dir.as_deref().map(RealDisk::open).transpose();
         let disk = retry_while_held(log::Error::is_in_use, open).await?;
         let disk = disk.map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
-        let (socket, machine) = fleet_parts.unzip();
         let socket = socket.map_or_else(|| Socket::bind(config.node.listen), Ok)?;
         let rng_seed = random()?;
         let locks = lock_location(&config);
         let clock = Clock::system();
         let parts = Parts { socket, clock, rng_seed, locks, disk, witness: None };
-        Box::pin(Self::from_parts(config, parts, machine, copy)).await
+        Box::pin(Self::from_parts(config, parts, footing)).await
     }
 
     /// Starts a node on the given parts.
@@ -141,14 +158,27 @@ impl Node {
         parts: Parts,
         copy: CopyMode,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::from_parts(config, parts, None, copy))
+        Box::pin(Self::from_parts(config, parts, Footing::new(copy)))
+    }
+
+    /// Like [`Node::assemble`], for a node that continues from `state`.
+    #[doc(hidden)]
+    pub fn assemble_from(
+        config: Config,
+        parts: Parts,
+        state: Option<Backup>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::from_parts(
+            config,
+            parts,
+            Footing { state, ..Footing::new(CopyMode::Always) },
+        ))
     }
 
     pub(crate) async fn from_parts(
         mut config: Config,
         Parts { socket, clock, rng_seed, locks, disk, witness }: Parts,
-        machine: Option<Arc<dyn Machine>>,
-        copy: CopyMode,
+        Footing { copy, machine, state, former }: Footing,
     ) -> Result<Self, StartError> {
         let mut rng = StdRng::from_seed(rng_seed);
         let wall = clock.clone();
@@ -159,7 +189,9 @@ impl Node {
         let credentials = config.credentials(next_seed())?;
         let setup = StoreSetup::new(&config, &credentials, machine.as_deref(), &clock)?;
         setup.refuse_preview().await?;
-        let backup = read_backup(&config, &setup).await?;
+        let backup = read_backup(&config, &setup).await?.or(state);
+        // A data folder with a log has been in use since, so that state is another cluster's.
+        let former = former.filter(|_| store.log.last_id().is_none());
         let generation = store.begin(clock.now().as_millis()).await?;
         let id = store.node();
         let is_durable = store.is_durable();
@@ -170,8 +202,10 @@ impl Node {
         let offer =
             features::local_offer(&config, is_simulated, check_copy(&config, is_durable, copy)?);
         let stage = StartStage::of_this_task();
-        let (fleet, others) =
+        let (mut fleet, mut others) =
             init_fleet(&mut config, &locks, (machine, stage), (is_durable, is_simulated));
+        others.extend(former.as_ref().and_then(|it| it.fact(&config)));
+        fleet.former = former;
         let parts = quorate_net::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
@@ -341,13 +375,15 @@ fn init_fleet(
         config.node.host = config.node.host.take().or_else(machine_name);
         facts.extend(overview::process_facts());
     }
-    let folder = match locks {
-        Place::Folder(folder) => Some(folder.clone()),
-        // A simulated fleet has real folders, but keeps its locks in memory.
-        Place::Memory(_) if machine.is_some() => config.node.lock_dir.clone(),
-        Place::Memory(_) | Place::Nowhere => (!is_simulated).then(variables::temp_dir),
+    let folder = match (&machine, locks) {
+        (Some(machine), _) => Some(machine.folder().to_owned()),
+        (None, Place::Folder(folder)) => Some(folder.clone()),
+        (None, Place::Memory(_) | Place::Nowhere) => (!is_simulated).then(variables::temp_dir),
     };
-    (FleetSetup { machine, folder, kernel, is_simulated, started: Instant::now() }, facts)
+    (
+        FleetSetup { machine, former: None, folder, kernel, is_simulated, started: Instant::now() },
+        facts,
+    )
 }
 
 fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
@@ -372,7 +408,7 @@ fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     super::tasks::start(node, incoming, backup);
 }
 
-fn lock_location(config: &Config) -> Place {
+pub(crate) fn lock_location(config: &Config) -> Place {
     if let Some(folder) = &config.node.lock_dir {
         return Place::Folder(folder.clone());
     }

@@ -226,7 +226,7 @@ pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
     // With seeds, a restore must first check for an existing cluster.
     let result = match backup.take_if(|_| node.config().node.seeds.is_empty()) {
         Some(backup) => node.consensus().form_from(backup).await,
-        None if mode == BootstrapMode::Alone => node.consensus().form_alone().await,
+        None if mode == BootstrapMode::Alone => node.fleet().form_alone().await,
         None => Ok(()),
     };
     if let Err(error) = result {

@@ -126,7 +126,7 @@ pub use quorate_data::keyspace::Usage;
 
 #[doc(hidden)]
 pub use self::assembly::Parts;
-pub(crate) use self::assembly::{copy_variable, random};
+pub(crate) use self::assembly::{Footing, copy_variable, lock_location, random};
 use self::bind::Patterns;
 #[doc(hidden)]
 pub use self::bound::Bound;

@@ -1,12 +1,12 @@
 #!/usr/bin/env node
-// `npx quorate`: status, doctor, keygen, backup, restore, recover, chaos and rehearse.
+// `npx quorate`: status, doctor, keygen, backup, restore, recover, reset, chaos and rehearse.
 // The addon shares all but the last with the `quorate` program.
 "use strict";
 
 const { entriesOf, readEnvFile } = require("../lib/process/variables.cjs");
 
 /** The variables that are taken from a `.env` file. */
-const SETTING = /^(QUORATE_|AWS_|SSL_CERT_|TMPDIR$)/;
+const SETTING = /^(QUORATE_|AWS_|SSL_CERT_|TMPDIR$|XDG_STATE_HOME$)/;
 
 /** Returns the value that chooses the fleet. An empty one chooses none. @param {NodeJS.ProcessEnv} variables */
 const fleetOf = ({ QUORATE_URL, QUORATE_SECRET }) => QUORATE_URL || (QUORATE_SECRET ?? QUORATE_URL);
@@ -21,7 +21,7 @@ const fleetOf = ({ QUORATE_URL, QUORATE_SECRET }) => QUORATE_URL || (QUORATE_SEC
 function environment([command, ...flags]) {
   const { env } = process;
   const hasTarget = env.QUORATE_TEST_FLEET || flags.some((flag) => /quorate:\/\/|^--http\b/.test(flag));
-  if (hasTarget || !["status", "doctor", "backup", "restore", "recover"].includes(command)) return env;
+  if (hasTarget || !["status", "doctor", "backup", "restore", "recover", "reset"].includes(command)) return env;
   for (const file of [`.env.${env.NODE_ENV || "development"}`, ".env"]) {
     const found = readEnvFile(".", file);
     const names = Object.keys(found).filter((name) => SETTING.test(name) && found[name] && env[name] === undefined);

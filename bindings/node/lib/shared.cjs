@@ -14,7 +14,6 @@ const { Handles } = require("./handles.cjs");
 const { checkNode } = require("./internals/node/check.cjs");
 const { Namespace } = require("./namespace.cjs");
 const { NativeNode } = require("./native.cjs");
-const { checkProject } = require("./process/projects.cjs");
 const { ServerReport } = require("./hosting/server-report.cjs");
 const { shutdown } = require("./process/shutdown.cjs");
 const { Start } = require("./hosting/start.cjs");
@@ -106,7 +105,6 @@ class Shared {
     const found = context(given);
     // Test runners replace timers and `process`.
     if (!found.testRun) checkNode();
-    this.project = given.project ?? found.project;
     // A trial of a release must never join the real cluster, whatever its code and its variables say.
     const settings = process.env.QUORATE_TRIAL ? JSON.stringify({ alone: true }) : options;
     let native;
@@ -372,7 +370,6 @@ class Shared {
 
   /** Tells programs what has happened to the node. One that has stopped, or could not start, is not shared with anybody new. */
   happened(name, ...details) {
-    if (name === "otherProject") return checkProject(this.project, details[0], this.native.hasDefaultName);
     if (name === "handingOver") return void Aside.of(this).begin();
     if (name === "serving") return Aside.of(this).end();
     if (name === "stopped") {

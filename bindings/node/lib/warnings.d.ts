@@ -45,8 +45,8 @@ export type WarningCode =
    */
   | "QUORATE_NO_ADDON"
   /**
-   * Two games seem to share a cluster. Give each its own `cluster`. If they belong together, give them the same
-   * `project` and room types.
+   * Two games seem to share a fleet. Give each its own `cluster`. If they belong together, give them the same room
+   * types.
    */
   | "QUORATE_OTHER_PROJECT"
   /** A test ignores a fleet or store from a `.env` file. To use it, move it to `.env.test`. */

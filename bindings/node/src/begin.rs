@@ -31,21 +31,13 @@ pub(crate) struct Plan {
     stage: Option<watch::Sender<Stage>>,
     destination: Destination,
     test_folder: Option<String>,
-    has_default_name: bool,
     is_shared: bool,
 }
 
 impl Plan {
     pub(crate) const fn new(options: String, stage: watch::Sender<Stage>) -> Self {
         let stage = Some(stage);
-        Self {
-            options,
-            stage,
-            destination: None,
-            test_folder: None,
-            has_default_name: false,
-            is_shared: false,
-        }
+        Self { options, stage, destination: None, test_folder: None, is_shared: false }
     }
 
     fn settle(&mut self, context: &str) -> std::result::Result<(Setup, Context), Failure> {
@@ -58,7 +50,6 @@ impl Plan {
         self.test_folder = context.test_folder.take().map(|folder| folder.display().to_string());
         self.is_shared = self.destination.is_some()
             || matches!(setup.discovery, Discovery::Configured) && setup.config.can_be_joined();
-        self.has_default_name = context.has_default_name;
         Ok((setup, context))
     }
 }
@@ -99,12 +90,6 @@ impl NativeNode {
             .and_then(|mut context| options::read(&self.plan.options, &mut context))
             .and_then(|setup| setup.destination());
         !destination.is_ok_and(|destination| destination == self.plan.destination)
-    }
-
-    /// Returns `true` if the node joins this machine's default, unnamed cluster.
-    #[napi(getter)]
-    pub fn has_default_name(&self) -> bool {
-        self.plan.has_default_name
     }
 
     /// Returns `true` if nodes on other machines can be in this node's cluster.

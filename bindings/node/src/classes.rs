@@ -34,7 +34,7 @@ use crate::port::{Kind as ItemKind, Port};
 use crate::runtime::runtime;
 use crate::streams::Streams;
 use crate::value::{self, Failure, Value};
-use crate::{project, watchdog};
+use crate::watchdog;
 
 /// Time that DNS gets even if the node leaves at once, so that a short script completes its calls.
 const DNS_GRACE: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ impl NativeNode {
         let responders = Mutex::default();
         let claims = Claims::default();
         let streams = Arc::default();
-        let mut node = Self {
+        Ok(Self {
             port,
             ports,
             claims,
@@ -155,12 +155,7 @@ impl NativeNode {
             responders,
             plan: Plan::new(options, stage_tx),
             lender: None,
-        };
-        // The JavaScript of earlier releases does not call `begin`.
-        if context.variables.is_none() {
-            node.begin(json)?;
-        }
-        Ok(node)
+        })
     }
 
     /// Returns `true` if the node has a copy of the state.
@@ -467,9 +462,6 @@ pub(crate) async fn start(
             tracing::info!("a debugger is open, so a pause of JavaScript does not count as a hang");
         } else {
             tokio::spawn(watchdog::run(node.clone(), Arc::clone(&port)));
-        }
-        if let Some(own) = context.project {
-            tokio::spawn(project::compare(node.clone(), own, Arc::clone(&port)));
         }
     }
     let running = if let Stage::Ready(node) = &reached { Some(node.clone()) } else { None };

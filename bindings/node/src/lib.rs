@@ -24,7 +24,6 @@ mod options;
 pub mod passing;
 mod port;
 mod ports;
-mod project;
 mod runtime;
 mod streams;
 mod value;

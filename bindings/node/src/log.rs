@@ -11,7 +11,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-const DEFAULT_FILTER: &str = "warn,openraft=error,openraft::raft=off";
+const DEFAULT_FILTER: &str = "warn,quorate::start=info,openraft=error,openraft::raft=off";
 /// The filter for `QUORATE_LOG=info`, which quiets dependencies that are noisy at that level.
 const INFO_FILTER: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate::adapters::Ports;
 use quorate::bucket::Location;
 use quorate::node::config::{ClusterConfig, Url};
+use quorate::rendezvous::Project;
 use quorate::start::{Discovery, Preference};
 use quorate::transport::Secret;
 use quorate::variables::Variables;
@@ -48,6 +49,7 @@ pub(crate) struct Options {
     join_only: bool,
     vote: Option<bool>,
     alone: bool,
+    one_machine: bool,
     isolate_tests: Option<bool>,
     project: Option<String>,
 }
@@ -56,14 +58,14 @@ pub(crate) struct Options {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Context {
-    /// The entries of `process.env`. Missing in the JavaScript of earlier releases, which the
-    /// upgrade tests run on this addon.
-    pub(crate) variables: Option<Vec<(String, String)>>,
+    /// The entries of `process.env`.
+    variables: Vec<(String, String)>,
     /// The id of the current test run, if any.
     test_run: Option<String>,
-    /// The project's folder, or the option `project`. Cleared unless the node meets the processes
-    /// of this machine by the cluster's name alone.
-    pub(crate) project: Option<String>,
+    /// Whether only a convention, such as the name of a script, suggests that run.
+    is_test_guessed: bool,
+    /// The package of the main script.
+    project: Option<Project>,
     pub(crate) is_worker: bool,
     /// Whether a game's server is starting, which calls `need_cluster` or `finish_start` later.
     pub(crate) is_starting: bool,
@@ -72,9 +74,6 @@ pub(crate) struct Context {
     /// How long JavaScript may be blocked before the process loses its bound state.
     #[serde(skip)]
     pub(crate) hang_timeout: Duration,
-    /// Whether nothing has named the cluster.
-    #[serde(skip)]
-    pub(crate) has_default_name: bool,
     /// The cluster folder that is private to this test run.
     #[serde(skip)]
     pub(crate) test_folder: Option<PathBuf>,
@@ -88,8 +87,8 @@ impl Context {
     /// Returns the environment variables of this thread. A worker also sees those of its process,
     /// so that it joins the same fleet even if it was created with only a few variables.
     pub(crate) fn variables(&self) -> Variables {
-        let variables = Variables::new(self.variables.clone().unwrap_or_default());
-        if self.is_worker || self.variables.is_none() { variables.inheriting() } else { variables }
+        let variables = Variables::new(self.variables.clone());
+        if self.is_worker { variables.inheriting() } else { variables }
     }
 
     /// Isolates a test run in its own cluster.
@@ -98,7 +97,7 @@ impl Context {
         let name = format!("test-{run}-{}", config.cluster.id);
         let name: String = name.chars().take(NAME_MAX).collect();
         config.cluster.id = parse_option("QUORATE_TEST_RUN", &name)?;
-        self.test_folder = rendezvous::default_folder().ok().map(|folder| folder.join(name));
+        self.test_folder = rendezvous::test_folder().ok().map(|folder| folder.join(name));
         Ok(())
     }
 }
@@ -144,6 +143,9 @@ fn read_in_scope(json: &str, context: &mut Context) -> Result<Setup, Failure> {
     let ports = ports.map_err(|error| config_error(&error))?;
     apply_options(&mut config, &options)?;
     let is_isolated = options.isolate_tests == Some(true);
+    if is_isolated && context.is_test_guessed && !options.alone {
+        refuse_in_production(options.url.is_some())?;
+    }
     let preference = match (options.alone, is_isolated && context.test_run.is_some()) {
         (true, _) => Preference::Alone,
         (false, true) => Preference::Test,
@@ -162,15 +164,33 @@ fn read_in_scope(json: &str, context: &mut Context) -> Result<Setup, Failure> {
     }
     let is_local = matches!(discovery, Discovery::Local);
     let is_unnamed = options.cluster.is_none() && config.cluster.id == Config::default().cluster.id;
-    context.has_default_name = is_local && is_unnamed;
-    context.project = options.project.clone().or(context.project.take()).filter(|_| is_local);
     let mut rendezvous = rendezvous::Options::default();
-    if is_local && options.isolate_tests.unwrap_or(is_unnamed) {
+    let has_own_cluster = is_local && options.isolate_tests.unwrap_or(is_unnamed);
+    if has_own_cluster {
         context.isolate(&mut config)?;
     }
+    // A test that names its cluster joins the game if that runs, and otherwise keeps nothing.
+    let joins_game = || {
+        is_local
+            && !has_own_cluster
+            && (options.isolate_tests == Some(false) || rendezvous::is_running(&config.cluster.id))
+    };
+    if options.alone || context.test_run.is_some() && !joins_game() {
+        rendezvous = rendezvous.test();
+    }
+    // A project that gives the default name intends to share that cluster.
+    let package = context.project.take().filter(|_| options.cluster.as_deref() != Some("quorate"));
+    let project = options.project.as_deref().map(Project::named).or(package);
+    rendezvous = project.into_iter().fold(rendezvous, rendezvous::Options::project);
+    if options.one_machine {
+        rendezvous = rendezvous.one_machine();
+    }
+    if options.alone {
+        rendezvous = rendezvous.keep_state(Duration::ZERO);
+    }
     if let Some(time) = options.keep_state_ms {
-        if is_configured {
-            let text = "keepStateMs is for processes that find each other by themselves; give dataDir instead";
+        if is_configured && (options.alone || config.node.data_dir.is_some()) {
+            let text = "keepStateMs is for journals, which a node that is alone or has only a dataDir does not keep";
             return Err(config_error(&text));
         }
         rendezvous = rendezvous.keep_state(Duration::from_millis(time));
@@ -178,6 +198,17 @@ fn read_in_scope(json: &str, context: &mut Context) -> Result<Setup, Failure> {
     context.hang_timeout = options.hang_timeout_ms.map_or(HANG_TIMEOUT, Duration::from_millis);
     config.check().map_err(|error| config_error(&error))?;
     Ok(Setup { config, discovery, rendezvous, ports, variables: Variables::current() })
+}
+
+/// Fails if a process that only looks like a test has the settings of a production server.
+fn refuse_in_production(has_url_option: bool) -> Result<(), Failure> {
+    let is_production = Variables::current().text("NODE_ENV").is_some_and(|it| it == "production");
+    if is_production && (has_url_option || !matches!(Url::from_env(), Ok(None))) {
+        return Err(config_error(
+            &"this process looks like a test, which would ignore its fleet's URL, but NODE_ENV is production. For a test, set QUORATE_TEST_RUN to a name for the run. For a server, give isolateTests: false",
+        ));
+    }
+    Ok(())
 }
 
 fn apply_options(config: &mut Config, options: &Options) -> Result<(), Failure> {

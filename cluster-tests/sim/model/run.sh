@@ -23,7 +23,7 @@
 # Only store.pml has clocks, and only deploy.pml has read leases. Beyond what founding.pml checks, a second cluster can
 # begin if a request for promises is lost, or if nodes with `bootstrap_expect` reach no seed.
 #
-# The models leave out merges, stored copies of several branches, `keep_state`, full disks, new pinned clusters,
+# The models leave out merges, stored copies of several branches, full disks, new pinned clusters,
 # `quorate recover`, restores, restarts with data folders, several processes on one machine, the second request for
 # promises, reused addresses, nodes that may not vote, mixed releases, and cuts that are one-way or have more than two
 # sides. The search does not look for endless cycles.

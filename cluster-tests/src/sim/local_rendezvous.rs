@@ -34,12 +34,12 @@ pub(super) async fn start(
     let ((node_tx, node_rx), (result_tx, result_rx)) = (oneshot::channel(), watch::channel(None));
     let (locks, once) = (parts.locks.clone(), Mutex::new(Some((parts, node_tx))));
     let _task = tokio::spawn(async move {
-        let starter: &rendezvous::Starter = &move |config| {
+        let starter: &rendezvous::Starter = &move |config, state| {
             let unused = once.lock().unwrap_or_else(PoisonError::into_inner).take();
             Box::pin(async move {
                 let no_parts = || StartError::Random("a simulated process has one node".to_owned());
                 let (parts, node_tx) = unused.ok_or_else(no_parts)?;
-                let node = Node::assemble(config, parts).await?;
+                let node = Node::assemble_from(config, parts, state).await?;
                 let _sent = node_tx.send(node.clone());
                 Ok(node)
             })

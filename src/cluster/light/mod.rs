@@ -52,7 +52,7 @@
 //! When it has no leader, it asks other nodes for directions like a new node, and may join gossip
 //! (`lookup.rs`). It can then prove deaths, offer the journals on its machine, and continue from
 //! one of them. `recovery` decides which copy is the newest. A fleet counts as running while a
-//! light node runs, so `keep_state` ends no wait.
+//! light node runs.
 //!
 //! | all replicas die at once, and | result |
 //! |---|---|

@@ -56,7 +56,13 @@ pub(crate) async fn resume(
     next: FormationId,
 ) -> Answer {
     match shared.driver.ask(Event::ResumeAsked { founder, from, next }).await {
-        Ok(_) => shared.answer_probe(&[], None).await,
+        Ok(_) => {
+            // After a full stop, only this promise may show a later start that the founder exists.
+            if !shared.replica.is_member() {
+                shared.replica.state.sync_records().await;
+            }
+            shared.answer_probe(&[], None).await
+        }
         Err(failure) => Answer::Refused { reason: failure.to_string() },
     }
 }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use quorate_base::ids::{FormationId, NodeId, Placement};
-use quorate_base::ordered::OrdMap;
+use quorate_base::ordered::{OrdMap, OrdSet};
 use quorate_base::time::timeouts;
 use quorate_data::keyspace::Keyspace;
 use quorate_raft::error::Error;
@@ -46,7 +46,7 @@ use super::machine::facts::Candidate;
 use super::machine::founding::{Asker, Failure, Founding, Grounds};
 use super::machine::observation::Observation;
 use super::shared::Recovery;
-use crate::store::remote::Remote;
+use crate::store::remote::{Found, Remote};
 
 /// How many members are asked for the settings of their cluster at once.
 const SETTINGS_FANOUT: usize = 16;
@@ -62,14 +62,14 @@ pub struct Expect {
 
 /// Starts an empty cluster with this node as sole voter, without asking any other node. Does
 /// nothing if this node already has entries.
-pub(crate) fn form_alone(shared: &Recovery) -> BoxFuture<'_, Result<(), Error>> {
+pub(crate) fn form_alone(shared: &Recovery, origin: Origin) -> BoxFuture<'_, Result<(), Error>> {
     Box::pin(async move {
         if shared.replica.has_entries() {
             return Ok(());
         }
         let formation = shared.new_formation();
         let members = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
-        initialize(shared, formation, Origin::Established, members).await
+        initialize(shared, formation, origin, members).await
     })
 }
 
@@ -129,9 +129,7 @@ pub(crate) fn restore(
         }
         let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
         let formation = FormationId::restored(now, replica.random_u64());
-        let history = History::new(formation, Origin::Established);
-        let position = Position { index, ..Position::default() };
-        let copy = Record::new(replica.node, Kind::Memory, history, position);
+        let copy = first_copy(shared, History::new(formation, Origin::Established), index);
         if let Some((remote, found)) = &store {
             remote.keep_history(true);
             Box::pin(lease::store_first_state(shared, remote, found, &copy, &mut keyspace))
@@ -139,10 +137,7 @@ pub(crate) fn restore(
                 .map_err(failed)?;
             remote.keep_history(false);
         }
-        let start =
-            Start { before: replica.links.formation(), next: formation, ..Start::default() };
-        let basis = Basis::detached(copy, keyspace);
-        if !shared.driver.change_with(Change::Found(Box::new(start)), basis).await? {
+        if !found_on(shared, copy, keyspace, formation).await? {
             return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
         }
         tracing::info!(%formation, index, "formed a cluster with the state of a backup");
@@ -150,12 +145,49 @@ pub(crate) fn restore(
     })
 }
 
-/// Bootstraps an empty cluster with this node as sole voter, unless one of `others` refuses.
+/// Begins the next formation of `history` with its state at `index`, without asking any other node.
+/// The caller must know that the history has no other member or copy.
+pub(crate) fn resume_alone(
+    shared: &Recovery,
+    (index, keyspace): (u64, Keyspace),
+    history: History,
+) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        let next = history.formation.next(shared.replica.random_u64());
+        if !found_on(shared, first_copy(shared, history, index), keyspace, next).await? {
+            return Err(Error::Fatal("a cluster began while the state was loaded".to_owned()));
+        }
+        tracing::info!(%next, index, "continuing with the state that this machine has kept");
+        Ok(())
+    })
+}
+
+/// Describes a state from outside the cluster, with which a formation of `history` begins.
+fn first_copy(shared: &Recovery, history: History, index: u64) -> Record {
+    let position = Position { index, ..Position::default() };
+    Record::new(shared.replica.node, Kind::Memory, history, position)
+}
+
+/// Begins `next` with `keyspace`. Returns `false` if this node has entered a cluster meanwhile.
+async fn found_on(
+    shared: &Recovery,
+    copy: Record,
+    keyspace: Keyspace,
+    next: FormationId,
+) -> Result<bool, Error> {
+    let before = shared.replica.links.formation();
+    let start = Start { before, next, is_from_outside: true, ..Start::default() };
+    shared.driver.change_with(Change::Found(Box::new(start)), Basis::detached(copy, keyspace)).await
+}
+
+/// Bootstraps a new cluster with this node as sole voter, unless one of `others` refuses. It begins
+/// with `first`, which is a state and its index, or else empty. Returns `true` if it has begun.
 pub(crate) async fn bootstrap(
     shared: &Recovery,
     others: &[Candidate],
     origin: Origin,
-) -> Result<(), Error> {
+    first: Option<(u64, Keyspace)>,
+) -> Result<bool, Error> {
     let is_free =
         shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
     if !is_free
@@ -164,16 +196,47 @@ pub(crate) async fn bootstrap(
             && (!shared.replica.state.is_light()
                 || shared.with_machine(|it, facts| it.has_left_state(facts)))
     {
-        return Ok(());
+        return Ok(false);
     }
     if let Some(remote) = shared.store.setting() {
-        return Box::pin(bootstrap_with_store(shared, remote, origin)).await;
+        return match first {
+            Some(first) => Box::pin(bring_to_store(shared, remote, origin, first)).await,
+            None => Box::pin(bootstrap_with_store(shared, remote, origin)).await,
+        };
     }
     let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
-    let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(()) };
+    let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(false) };
     // This node's own promise may have expired during a stall.
-    let Some(_guard) = shared.replica.hold_formation(formation).await else { return Ok(()) };
-    initialize(shared, formation, origin, voters).await
+    let Some(guard) = shared.replica.hold_formation(formation).await else { return Ok(false) };
+    let Some((index, keyspace)) = first else {
+        return initialize(shared, formation, origin, voters).await.map(|()| true);
+    };
+    // The others have promised to an empty log. They join its successor, and fetch the state.
+    drop(guard);
+    let copy = first_copy(shared, History::new(formation, origin), index);
+    found_on(shared, copy, keyspace, formation.next(shared.replica.random_u64())).await
+}
+
+/// Like [`bootstrap_with_store`], for a cluster that begins with a state.
+async fn bring_to_store(
+    shared: &Recovery,
+    remote: &Remote,
+    origin: Origin,
+    (index, mut keyspace): (u64, Keyspace),
+) -> Result<bool, Error> {
+    let formation = shared.new_formation();
+    let copy = first_copy(shared, History::new(formation, origin), index);
+    let stored = lease::store_first_state(shared, remote, &Found::Absent, &copy, &mut keyspace);
+    if let Err(error) = Box::pin(stored).await {
+        await_store_retry(shared, &error).await;
+        return Ok(false);
+    }
+    found_on(shared, copy, keyspace, formation).await
+}
+
+async fn await_store_retry(shared: &Recovery, error: &quorate_disk::object_store::Error) {
+    shared.store.notes.lock().bootstrap_failure = Some(error.into());
+    tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
 }
 
 /// Begins an empty cluster by creating the store's head, which only one founder can do.
@@ -181,7 +244,7 @@ async fn bootstrap_with_store(
     shared: &Recovery,
     remote: &Remote,
     origin: Origin,
-) -> Result<(), Error> {
+) -> Result<bool, Error> {
     let formation = shared.new_formation();
     let grounds = Grounds::EmptyStore(History::new(formation, origin));
     match shared.driver.found(Founding::new(Asker::Task, grounds, formation, None), None).await {
@@ -192,15 +255,13 @@ async fn bootstrap_with_store(
                 "the store has no state, so the fleet begins empty. If it had another store before, stop it and run `quorate restore OLD_STORE`"
             );
             check_empty_start(shared);
+            return Ok(true);
         }
         Ok(false) => {}
-        Err(Failure::Store(error)) => {
-            shared.store.notes.lock().bootstrap_failure = Some((&error).into());
-            tokio::time::sleep(timeouts::UPKEEP_INTERVAL).await;
-        }
+        Err(Failure::Store(error)) => await_store_retry(shared, &error).await,
         Err(failure) => return Err(failure.into_error()),
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Reports the loss if the empty cluster that this node has just begun had a predecessor.
@@ -248,12 +309,8 @@ pub(crate) fn step<'a>(
         }
         // Nodes of an older epoch may not know yet that the cluster has moved on.
         let current = shared.replica.links.formation();
-        let formed: OrdMap<_, _> =
-            others.iter().filter_map(|it| Some((it.formation?, it))).collect();
-        let is_allowed = |(it, member): &(FormationId, &Candidate)| {
-            *it == current || may_join(shared, member, *it)
-        };
-        let formed = formed.into_iter().filter(is_allowed).map(|(formation, _)| formation);
+        let formed: OrdSet<_> = others.iter().filter_map(|it| it.formation).collect();
+        let formed = formed.into_iter().filter(|it| *it == current || may_join(shared, *it));
         let formed = formed.max_by_key(|formation| (*formation == current, formation.rank()));
         if let Some(formation) = formed {
             join(shared, others, formation).await;
@@ -323,14 +380,12 @@ async fn renew_promises(shared: &Recovery, others: &[Candidate], expect: Expect)
     join_all(voters.iter().map(ask)).await;
 }
 
-/// Returns `true` if this node, which has no cluster, may join `formation` through `member`.
-fn may_join(shared: &Recovery, member: &Candidate, formation: FormationId) -> bool {
+/// Returns `true` if this node, which has no cluster, may join `formation`.
+fn may_join(shared: &Recovery, formation: FormationId) -> bool {
     let mut records = shared.machine_records();
     records.extend(shared.replica.light_trace());
-    // Release 0.2.0 answers no probe, and never yields.
-    let is_legacy = shared.replica.links.peers.traits(member.node).is_none();
     shared.with_machine(|it, facts| {
-        it.may_enter(facts, formation) && (is_legacy || it.may_join(facts, formation, &records))
+        it.may_enter(facts, formation) && it.may_join(facts, formation, &records)
     })
 }
 

@@ -17,6 +17,7 @@ use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_data::keyspace::Keyspace;
 use quorate_disk::locks::Evidence;
 use quorate_raft::error::Error;
+use quorate_raft::replica::history::Origin;
 use quorate_raft::replica::wire::{Answer, Call, FailureKind};
 use serde::{Deserialize, Serialize};
 
@@ -275,6 +276,7 @@ async fn recover_on_machines(
     view: View,
 ) -> Result<RecoveryReport, Refusal> {
     let is_formed = shared.replica.has_entries();
+    let awaits_seeds = shared.machine().discovery.awaits_seeds;
     match decide(&view) {
         Verdict::Wait(Wait::Owner { node, placement, is_stored })
             if may_forward && (is_stored || !is_formed) =>
@@ -286,7 +288,11 @@ async fn recover_on_machines(
         }
         _ if is_formed => recover_member(shared, mode, &view).await,
         // The reachable machines have records of a cluster, but none has a copy of its state.
-        Verdict::Bootstrap if view.records().next().is_some() => begin_empty(shared, mode).await,
+        Verdict::Bootstrap if view.records().next().is_some() => {
+            begin_empty(shared, mode, Origin::Established).await
+        }
+        // The node waits for seeds, one of which may still bring the fleet's state.
+        Verdict::Bootstrap if awaits_seeds => begin_empty(shared, mode, Origin::Provisional).await,
         Verdict::Serve
         | Verdict::Wait(_)
         | Verdict::Join(_)
@@ -296,14 +302,20 @@ async fn recover_on_machines(
 }
 
 /// Starts an empty cluster. The other light nodes follow, because this one has left theirs for it.
-async fn begin_empty(shared: &Recovery, mode: RecoveryMode) -> Result<RecoveryReport, Refusal> {
+async fn begin_empty(
+    shared: &Recovery,
+    mode: RecoveryMode,
+    origin: Origin,
+) -> Result<RecoveryReport, Refusal> {
     let mut formation = None;
     if mode == RecoveryMode::Execute {
         tracing::warn!("no copy of the state is left; beginning an empty cluster, as told");
-        formation::form_alone(shared).await?;
+        formation::form_alone(shared, origin).await?;
         formation = Some(shared.replica.links.formation());
         let text = "`quorate recover` found no copy of the state, and began an empty cluster: every earlier key is lost";
-        shared.observe(Observation::RolledBack(text));
+        if origin == Origin::Established {
+            shared.observe(Observation::RolledBack(text));
+        }
     }
     let address = shared.replica.placement.address;
     let state = KeptState::Nothing;

@@ -31,13 +31,3 @@ async fn a_pending_write_fails_at_the_stop() {
     nodes[0].consensus.stop().await;
     assert!(matches!(pending.await, Err(Error::Unknown)));
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_half_applied_entry_is_not_saved() {
-    let nodes = group(&MemoryNetwork::new(1)).await;
-    let consensus = &nodes[0].consensus;
-    consensus.stop().await;
-    let gate = consensus.shared.replica.engines.gate.lock().clone();
-    assert!(catch_unwind(AssertUnwindSafe(|| gate.if_open(|| panic!("planted")))).is_err());
-    assert!(matches!(consensus.state_at_stop().await, Err(Error::Fatal(_))));
-}

@@ -323,7 +323,8 @@ impl Voters {
     /// the nodes that were there before.
     pub(crate) fn awaits_equal_votes(&self) -> bool {
         let replica = &self.replica;
-        if replica.state.is_light() || replica.voting().target < 2 {
+        let may_vote = replica.links.peers.may_vote(replica.node);
+        if replica.state.is_light() || replica.voting().target < 2 || !may_vote {
             return false;
         }
         let gossip = self.tracker.lock().gossip.clone();

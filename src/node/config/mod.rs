@@ -40,6 +40,7 @@ pub use self::extended::{Extended, Extension};
 pub use self::password::Password;
 pub(crate) use self::platform::{Deploys, Platform, seconds_in};
 pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};
+pub(crate) use self::url::DnsTrust;
 pub use self::url::Url;
 pub(super) use self::validation::FRAME_MARGIN;
 #[doc(inline)]

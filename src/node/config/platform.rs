@@ -64,6 +64,15 @@ pub(crate) fn seconds_in(name: &str) -> Option<Duration> {
 }
 
 impl Platform {
+    /// Returns `true` if `NODE_ENV` or a hosting platform shows that this process serves real users.
+    pub(crate) fn is_production() -> bool {
+        match text("NODE_ENV").as_deref() {
+            Some("production") => true,
+            Some("development" | "test") => false,
+            Some(_) | None => Self::detect().deploys.is_some(),
+        }
+    }
+
     pub(crate) fn detect() -> Self {
         let found = railway().or_else(render).or_else(fly).or_else(heroku).or_else(cloud_run);
         let mut found = found.unwrap_or_else(elsewhere);

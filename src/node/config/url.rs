@@ -13,7 +13,7 @@ use quorate_base::time::duration_text;
 use quorate_base::variables;
 use quorate_cluster::{CopyMode, StoreOptions};
 use quorate_disk::object_store::Location;
-use quorate_net::transport::Secret;
+use quorate_net::transport::{Credentials, Secret};
 
 use super::{Error, File, LostMajority, Platform};
 
@@ -22,6 +22,7 @@ const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]
 const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, trust_dns, copy, store, store_loss, store_history, store_history_max";
 const STORE_VARIABLE: &str = "QUORATE_STORE";
 const SECRET_VARIABLE: &str = "QUORATE_SECRET";
+const BOOTSTRAP_WAIT_VARIABLE: &str = "QUORATE_BOOTSTRAP_WAIT";
 const HOSTS_MAX: usize = 256;
 /// Longer input is not quoted in errors, because it may be a misplaced secret.
 const QUOTED_LEN_MAX: usize = 40;
@@ -58,17 +59,17 @@ const QUOTED_LEN_MAX: usize = 40;
 /// | `store_loss` | `2s` | How much a crash of all machines may lose, from `2s` to `5s`. Uploads are that time less 0.6 s apart, so a store that takes longer than 0.6 s adds to the loss. The time between checks of the stored copy grows in proportion. |
 /// | `store_history` | `1d` | How far you can go back in time. `0s` keeps no history. A change applies to the states that are replaced from then on. |
 /// | `store_history_max` | `4GiB`, or no limit if `store_history` is set | The most space that this history takes. |
-/// | `keep_state` | `10m` | Without a store, how long the state is kept after the last process has ended, and how long a restart waits for a missing machine. `0s` turns both off. |
+/// | `keep_state` | no limit | Lets the state on a machine expire once no process has run there for this long. With `0s`, no journals are kept. The copy in a store never expires. |
 /// | `lost_majority` | `wait` | Without a store, what the survivors do when most voters are gone: `wait` or `continue`. |
 /// | `lost_majority_after` | `10s` | With `continue`, how long they wait first. |
-/// | `trust_dns` | not set | Whether a silent node counts as ended once the URL's only DNS name no longer lists it. By default, that lets half of the voters continue, and fewer only in a deploy. `true` lets any minority continue. Set `false` if a network partition can change that name, as with Consul, or if you edit it by hand. |
+/// | `trust_dns` | `deploys` with the private name of Railway, Render or Fly.io, and otherwise `false` | Whether a silent node counts as ended once the URL's only DNS name no longer lists it. `deploys` lets half of the voters continue, and fewer only in a deploy. `true` lets any minority continue. Use either only if no network partition can change that name, as with Docker on one host. |
 /// | `voters` | 3, or 5 while five machines of one region run a node | The number of voters: 1, 3 or 5. Two machines with a store get two or four instead of 3 or 5. |
-/// | `vote` | `true` | With `false`, this node never starts a new cluster and does not vote, except briefly when no other node has the newest state. |
+/// | `vote` | `true` | With `false`, this node never starts a new cluster and does not vote, except briefly when no other node has the newest state. While any member has a data folder, the others do not vote either. |
 /// | `join_only` | `false` | With `true`, this node never starts a new cluster. |
 /// | `copy` | `auto` | Whether this node has a copy of the state; see below. Without this option, `QUORATE_COPY` applies. |
 /// | `zone` | none | This node's availability zone, unless its configuration names one. Voters are spread over zones. |
 /// | `advertise` | the node's own address | The IP address at which other nodes reach this one, for use behind NAT. |
-/// | `bootstrap_wait` | depends on the seeds | How long a node without any state waits for silent seeds before it starts a new cluster. Set it if your network drops ICMP, and the first machine must start alone. |
+/// | `bootstrap_wait` | no limit | How long a node without any state waits for seeds that do not answer before it begins an empty cluster. Set it only for a first start. Without this option, `QUORATE_BOOTSTRAP_WAIT` applies. |
 ///
 /// If nodes differ in `store_loss`, `store_history` or `store_history_max`, the leader's value
 /// applies.
@@ -117,8 +118,10 @@ pub struct Url {
     pub(crate) seeds: Vec<String>,
     /// Whether the text names no host.
     pub(crate) finds_hosts: bool,
-    pub(crate) trusts_dns: Option<bool>,
+    dns_trust: Option<DnsTrust>,
     pub(crate) cluster: Option<Label>,
+    /// What the process calls its cluster without this URL.
+    pub(crate) given_name: Option<Label>,
     pub(crate) advertise: Option<IpAddr>,
     pub(crate) keep_state: Option<Duration>,
     /// How long an empty node waits for silent seeds before it bootstraps.
@@ -133,6 +136,14 @@ pub struct Url {
     voters: Option<u16>,
     zone: Option<String>,
     test_machine: Option<Box<TestMachine>>,
+}
+
+/// The values of the option `trust_dns`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DnsTrust {
+    Never,
+    Deploys,
+    Always,
 }
 
 /// The option `test_machine=NAME,LISTEN,ADVERTISE`, by which `quorate chaos` makes a process a
@@ -269,7 +280,8 @@ impl FromStr for Url {
         let mut url = Self {
             secret,
             finds_hosts: hosts.is_empty(),
-            trusts_dns: None,
+            dns_trust: None,
+            given_name: None,
             seeds: hosts.into_iter().map(parse_seed).collect::<Result<_, _>>()?,
             cluster: cluster.map(label).transpose()?,
             advertise: None,
@@ -366,11 +378,27 @@ impl Url {
     /// Returns the URL of the test fleet that has started this process. It replaces the game's own
     /// URL and seeds, which may be those of a real fleet.
     pub(crate) fn of_test_fleet() -> Result<Option<Self>, Error> {
-        match variables::text(variables::TEST_FLEET) {
-            Some(text) => text.parse().map(Some),
-            // The `chaos` of release 0.5.0 sets only `QUORATE_URL`.
-            None => Ok(Self::from_env().ok().flatten().filter(|url| url.test_machine.is_some())),
-        }
+        variables::text(variables::TEST_FLEET).map(|text| text.parse()).transpose()
+    }
+
+    /// Returns how far DNS counts as evidence. By default, only the platform's own name does,
+    /// because its control plane changes that, whatever the network between the containers does.
+    pub(crate) fn dns_trust_on(&self, platform: &Platform) -> DnsTrust {
+        let is_private = |seed: &String| {
+            let host = seed.rsplit_once(':').map_or(seed.as_str(), |(host, _)| host);
+            let host = host.trim_end_matches('.');
+            platform.name.as_deref().is_some_and(|name| host == name || host.ends_with(".internal"))
+        };
+        let is_safe = self.seeds.iter().any(is_private);
+        self.dns_trust.unwrap_or(if is_safe { DnsTrust::Deploys } else { DnsTrust::Never })
+    }
+
+    /// Reads `QUORATE_BOOTSTRAP_WAIT`, which applies unless the URL has the option.
+    pub(crate) fn bootstrap_wait_variable() -> Result<Option<Duration>, Error> {
+        let invalid =
+            || Error::Room(format!("{BOOTSTRAP_WAIT_VARIABLE} must be a time such as 10s"));
+        let parse = |text: String| duration_text::parse(&text).map_err(|_| invalid());
+        unquoted_variable(BOOTSTRAP_WAIT_VARIABLE).map(parse).transpose()
     }
 
     /// Returns the pairs of addresses, to listen at and to advertise, from which a process of
@@ -380,21 +408,33 @@ impl Url {
         addresses.filter(|pairs| pairs.len() > 1).unwrap_or_default()
     }
 
-    /// Like [`Url::from_env`], but warns and returns `None` if `config` has its own seeds or
-    /// credentials.
+    /// Like [`Url::from_env`], for a node with `config`. `QUORATE_SECRET` adds nothing to a
+    /// configuration that has the same secret.
     ///
     /// # Errors
-    /// See [`Url::from_env`].
+    /// Fails as [`Url::from_env`] does, or if `config` has another secret or certificates.
     pub fn from_env_for<R, H>(config: &File<R, H>) -> Result<Option<Self>, Error> {
-        if !config.has_peers() {
-            return Self::from_env();
+        let Some(url) = Self::from_env()? else { return Ok(None) };
+        url.refuse_other_secret(config)?;
+        let is_secret_alone = unquoted_variable(Self::VARIABLE).is_none();
+        Ok((!(is_secret_alone && config.can_be_joined())).then_some(url))
+    }
+
+    /// Fails if `config` has credentials of its own that lead to another fleet than this URL.
+    pub(crate) fn refuse_other_secret<R, H>(&self, config: &File<R, H>) -> Result<(), Error> {
+        if !config.can_be_joined() || self.test_machine.is_some() {
+            return Ok(());
         }
-        if variables::get(Self::VARIABLE).is_some() {
-            tracing::warn!(
-                "QUORATE_URL is ignored, because this node is given seeds or a secret of its own"
-            );
-        }
-        Ok(None)
+        let own = match config.credentials([0; 32])? {
+            Credentials::Secret { current, .. } if self.secret.tags().contains(&current.tag()) => {
+                return Ok(());
+            }
+            Credentials::Secret { .. } => "another secret",
+            Credentials::Pem { .. } => "certificates",
+        };
+        Err(Error::Room(format!(
+            "this node is given a fleet's URL or {SECRET_VARIABLE}, and also {own} of its own, so it is unclear which cluster it should serve. Remove one of the two"
+        )))
     }
 
     /// Returns the store of this URL, or else that of `QUORATE_STORE`. A test fleet ignores the
@@ -462,7 +502,10 @@ impl Url {
             ("lost_majority_after", _) => self.lost_majority_after = time()?,
             ("keep_state", _) => self.keep_state = time()?,
             ("bootstrap_wait", _) => self.bootstrap_wait = time()?,
-            ("trust_dns", _) => self.trusts_dns = boolean()?,
+            ("trust_dns", "false") => self.dns_trust = Some(DnsTrust::Never),
+            ("trust_dns", "deploys") => self.dns_trust = Some(DnsTrust::Deploys),
+            ("trust_dns", "true") => self.dns_trust = Some(DnsTrust::Always),
+            ("trust_dns", _) => return Err(expected("false, deploys or true")),
             ("copy", _) => self.copy = Some(value.parse().map_err(expected)?),
             ("store", _) => {
                 let store = value.parse::<Location>().map_err(|it| url_error(it.to_string()))?;

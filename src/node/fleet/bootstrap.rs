@@ -3,8 +3,7 @@
 //!
 //! The *seeds* are the configured addresses at which the node looks. `cluster` decides everything
 //! about existing state. Invariant: a node bootstraps only if no reachable node knows of a state,
-//! every seed has replied or timed out, most seeds are not silent, and unknown members have had
-//! time to dial in.
+//! every seed has answered, and unknown members have had time to dial in.
 //!
 //! # When a node bootstraps
 //!
@@ -12,36 +11,29 @@
 //! the nodes that dial it (`seeds.rs`). It begins an empty cluster only when all of this holds:
 //!
 //! 1. It has run for 2 s, so that members could dial it, and has seen no member for 5 s.
-//! 2. Each seed has answered for 2 s, or has been silent for 5 s. The node waits 15 s for a busy
-//!    seed. In a fleet, it waits without limit for a node that refuses its connection.
-//! 3. One seed answers, or is this machine. A node that reaches no seed is probably cut off. The
-//!    price is that a fleet whose seeds are gone for good needs a new URL.
-//! 4. Fewer than half of the seeds are silent; see below. The node also waits five minutes for each
-//!    address of a DNS name that does not answer, or 15 s if that address refuses packets.
-//!    `bootstrap_wait` in the URL replaces these waits.
-//! 5. Every node in reach has promised to take part in this cluster and in no other. The node with
-//!    the lowest id asks first, and the others after 15 s.
+//! 2. A node has answered at each seed's address for 2 s, and each name has been resolved.
+//! 3. Every node in reach has promised to take part in this cluster and in no other. A node that
+//!    brings a state along asks first (`former_state.rs`). Otherwise the one with the lowest id
+//!    does, and the others after 15 s.
 //!
 //! A node without seeds, on a port that the system chooses, bootstraps at once, because no other
 //! node can know its address.
 //!
-//! If any seed did not answer, the new cluster is *provisional*: it yields if it meets the fleet's
-//! real state. That ends when all seeds are members, or when most of them have been for ten
-//! minutes.
+//! # Seeds that do not answer
 //!
-//! # A machine without state
+//! A machine without state cannot tell a new fleet from one that is stopped or behind a partition.
+//! A refused packet shows only that no node runs there now, and its disk may have the state. So the
+//! wait has no limit, and the price is that a first start needs every listed machine. The second
+//! condition is waived in three cases:
 //!
-//! A machine that has lost its folder cannot tell a new fleet from one behind a partition. So it
-//! begins no empty cluster while half of the seeds or more are *silent*, which here means that they
-//! neither answer nor refuse packets. A name is silent too if the name server does not answer. A
-//! machine on which no node runs refuses packets (`closed_ports.rs`), so the first machine of a new
-//! fleet still starts alone. Its cluster is provisional, because a machine that refuses may have
-//! the state on its disk.
+//! - The fleet has a store, which shows whether a fleet exists. One seed must still answer or be
+//!   this machine, and the node waits five minutes for an address of a DNS name that neither
+//!   answers nor refuses packets.
+//! - The operator has set `bootstrap_wait`, and that time has passed.
+//! - The operator runs `quorate recover`.
 //!
-//! This rule assumes that no firewall rejects packets on behalf of a machine that runs a node, and
-//! that a name server's "no such name" is true. `bootstrap_wait` ends the wait, for networks that
-//! drop ICMP. With a store, the node waits neither for a silent half nor for an address that
-//! refuses packets, because the store shows whether a fleet exists.
+//! The new cluster is then *provisional*: it yields if it meets the fleet's real state. That ends
+//! when all seeds are members, or when most of them have been for ten minutes.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
@@ -51,12 +43,12 @@ use quorate_base::ids::{FormationId, Placement};
 use quorate_base::ordered::OrdMap;
 use quorate_base::time::{beat, timeouts};
 use quorate_cluster::{Backup, Candidate, DiscoveryState, DnsView, Expect, SeedView};
-use quorate_net::gossip::{LookupError, Member, State, View};
+use quorate_net::gossip::{Member, State, View};
 use tokio::time::Instant;
 
-use super::facts::{self, START_INDEX, STORED_INDEX};
+use super::facts::{self, FORMER_INDEX, START_INDEX, STORED_INDEX};
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
-use super::{Fleet, dns, merge, seeds};
+use super::{Fleet, dns, former_state, merge, seeds};
 use crate::node::life::LifeEvent;
 use crate::node::{Config, Node};
 
@@ -68,11 +60,10 @@ const PACE_MAX: u32 = 5;
 const BUSY_SEED_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 /// How long a node waits for a higher-ranked node to bootstrap.
 const DEFER_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
-/// Default for the URL's `bootstrap_wait`: how long an empty node waits for silent DNS addresses.
-const BOOTSTRAP_WAIT: Duration = Duration::from_secs(300);
-/// The same for such an address that refuses packets. Its process may be restarting with a journal,
-/// or be the release before the game used quorate.
-const REFUSAL_WAIT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
+/// How long a node with an empty store waits for a silent address that DNS lists.
+const STORE_WAIT: Duration = Duration::from_secs(300);
+/// How many seeds a message names.
+const NAMED_MAX: usize = 5;
 /// How long a healthy process with a journal may need to see the store's lease lapse.
 const JOURNAL_WAIT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(3);
 /// How many machines get that time, one after another.
@@ -173,19 +164,6 @@ pub(super) fn has_seed(table: &SeedTable) -> bool {
     let mut seeds = table.contacts.values().filter(|it| matches!(it.origin, Origin::Seed(_)));
     table.is_seed
         || seeds.any(|it| matches!(it.outcome, DialOutcome::ThisNode) || it.outcome.has_answered())
-}
-
-/// Returns the seeds that neither answer nor refuse packets, if they are half of all or more.
-fn silent_half(fleet: &Fleet, table: &SeedTable) -> Option<Vec<String>> {
-    // A simulation that does not tell stands for machines without a process.
-    let refuses = |address| table.refuses(address).unwrap_or(fleet.is_simulated);
-    let seeds =
-        table.seeds().filter(|(it, _, outcome)| **outcome == DialOutcome::NoReply && !refuses(*it));
-    let names = table.unresolved.iter().filter(|(_, it)| matches!(it.0, LookupError::Failed(_)));
-    let names = names.map(|(seed, _)| seed.clone());
-    let silent: Vec<_> = seeds.map(|(address, ..)| address.to_string()).chain(names).collect();
-    let total = table.seeds().count() + table.unresolved.len();
-    (!silent.is_empty() && silent.len() * 2 >= total).then_some(silent)
 }
 
 /// Returns what a recovery may conclude from DNS.
@@ -310,8 +288,11 @@ impl JoinLoop<'_> {
         if let Some(origin) = origin
             .filter(|_| self.mode == BootstrapMode::Any && self.should_bootstrap(&view, &others))
         {
-            consensus.bootstrap(&others, origin).await?;
+            fleet.bootstrap(&others, origin).await?;
             fleet.membership.put(START_INDEX, "0").await;
+        }
+        if consensus.has_leader() {
+            former_state::merge_after_join(self.node);
         }
         if let Some(branch) = consensus.take_diverged() {
             merge::start(self.node, branch).await;
@@ -382,7 +363,6 @@ impl JoinLoop<'_> {
         let has_other_fleet = !self.has_joined
             && table.seeds().any(|(.., outcome)| matches!(outcome, DialOutcome::OtherStore(_)));
         let may_resume = may_resume && !has_other_fleet;
-        let machine = fleet.machine.as_ref();
         consensus.set_surroundings(DiscoveryState {
             is_settled: may_resume
                 && self.backup.is_none()
@@ -395,8 +375,10 @@ impl JoinLoop<'_> {
             dns: dns_view(fleet, &table, others),
             stored,
             has_seen_record: self.has_seen_record,
-            waited: machine.filter(|_| !self.has_joined).map_or(Duration::ZERO, |it| it.waited()),
-            keep_state: machine.map_or(Duration::ZERO, |it| it.keep_state()),
+            keeps_journals: fleet.machine.as_ref().is_some_and(|it| it.keeps_journals()),
+            awaits_seeds: self.mode == BootstrapMode::Any
+                && self.started.elapsed() >= timeouts::MEETING_TIME
+                && !self.unanswered(&table).is_empty(),
             may_bootstrap: config.node.vote && !config.cluster.join_only,
         });
         is_settled
@@ -412,11 +394,12 @@ impl JoinLoop<'_> {
         if fleet.consensus.formation_of_copy().is_some() {
             return (None, self.try_establish(&table, others));
         }
-        if let Some(text) = self.silent_seeds_wait(&table).or_else(|| self.listed_wait(&table)) {
-            return (None, Some(text));
+        if let Some(text) = self.seed_wait(&table) {
+            // Until then, the seeds are not settled in any case.
+            return (None, (self.started.elapsed() >= timeouts::MEETING_TIME).then_some(text));
         }
         let needs_seed = self.mode == BootstrapMode::Any && !fleet.config.node.seeds.is_empty();
-        let is_certain = table.silent().next().is_none() && self.missing_names(&table) == 0;
+        let is_certain = self.silent(&table).next().is_none() && self.missing_names(&table) == 0;
         let origin = if is_certain {
             quorate_cluster::Origin::Established
         } else {
@@ -444,40 +427,52 @@ impl JoinLoop<'_> {
         table.unresolved.len() + usize::from(table.awaited.is_some() && !self.has_store())
     }
 
-    /// Describes the wait for silent seeds that may be serving. A store would tell of their cluster.
-    fn silent_seeds_wait(&self, table: &SeedTable) -> Option<String> {
-        let waited = self.started.elapsed();
-        let is_over = self.fleet.hosting().bootstrap_wait.is_some_and(|it| waited >= it);
-        // Until then, the seeds are not settled in any case.
-        let is_early = waited < timeouts::MEETING_TIME;
-        if self.mode != BootstrapMode::Any || self.has_store() || is_over || is_early {
-            return None;
-        }
-        let silent =
-            silent_half(self.fleet, table)?.into_iter().take(5).collect::<Vec<_>>().join(", ");
-        Some(format!(
-            "waiting for {silent}, where the fleet may be serving: start the machines, or mend the network. To begin an empty cluster without them, add bootstrap_wait=10s to the URL"
-        ))
+    /// Returns the addresses at which no node answers, each with its seed. An address of this
+    /// machine does not count if the user has not listed it, since the machine's folder speaks for it.
+    fn silent<'a>(&self, table: &'a SeedTable) -> impl Iterator<Item = (SocketAddr, &'a str)> {
+        let own = self.fleet.address().ip();
+        let is_implied = self.fleet.hosting().names_no_other_machine;
+        let is_own = move |address: &SocketAddr, seed| {
+            address.ip() == own && (is_implied || dns::is_name(seed))
+        };
+        table.silent().filter(move |(address, seed)| !is_own(address, *seed))
     }
 
-    /// Describes the wait for an address that DNS lists. Its machine exists, so it probably runs the
-    /// fleet.
-    fn listed_wait(&self, table: &SeedTable) -> Option<String> {
-        let fleet = self.fleet;
-        fleet.machine.as_ref().filter(|_| self.mode != BootstrapMode::Join)?;
-        table.silent().find_map(|(address, seed)| {
-            let default = match table.refuses(address) {
-                Some(true) if self.has_store() => Duration::ZERO,
-                Some(true) => REFUSAL_WAIT,
-                Some(false) | None => BOOTSTRAP_WAIT,
-            };
-            let wait = fleet.hosting().bootstrap_wait.unwrap_or(default);
-            let is_listed =
-                seed.parse::<SocketAddr>().is_err() && address.ip() != self.fleet.address().ip();
-            (is_listed && self.started.elapsed() < wait).then(|| format!(
-                "waiting for {address}, which {seed} lists and which may run the fleet: start a node there, or mend the network. An empty cluster begins after {wait:?} (bootstrap_wait in the URL)"
-            ))
-        })
+    /// Returns the seeds that may have the fleet's state, and keep this node from beginning empty.
+    fn unanswered(&self, table: &SeedTable) -> Vec<String> {
+        let waited = self.started.elapsed();
+        let limit = self.fleet.hosting().bootstrap_wait;
+        if self.mode == BootstrapMode::Join || limit.is_some_and(|it| waited >= it) {
+            return Vec::new();
+        }
+        // A count of nodes or a store stands for the answers of the seeds. But a machine that DNS
+        // lists exists, so it may be running the fleet.
+        let needs_all = self.mode == BootstrapMode::Any && !self.has_store();
+        let is_awaited = |(address, seed): &(SocketAddr, &str)| {
+            let may_run = table.refuses(*address) != Some(true) && waited < STORE_WAIT;
+            needs_all || dns::is_name(seed) && (!self.has_store() || may_run || limit.is_some())
+        };
+        let describe = |(address, seed): (SocketAddr, &str)| match dns::is_name(seed) {
+            true => format!("{address} ({seed})"),
+            false => address.to_string(),
+        };
+        let names = table.unresolved.keys().filter(|_| needs_all).cloned();
+        self.silent(table).filter(is_awaited).map(describe).chain(names).collect()
+    }
+
+    /// Describes the wait for the seeds, if there is one.
+    fn seed_wait(&self, table: &SeedTable) -> Option<String> {
+        let mut seeds = self.unanswered(table);
+        seeds.truncate(NAMED_MAX);
+        let remedy = if self.mode == BootstrapMode::Any {
+            "run `quorate recover`, or set QUORATE_BOOTSTRAP_WAIT=10s"
+        } else {
+            "set QUORATE_BOOTSTRAP_WAIT=10s"
+        };
+        (!seeds.is_empty()).then(|| format!(
+            "waiting for {}, which may have the fleet's state: start a node there, or mend the network. To begin an empty cluster without that, {remedy} for one start",
+            seeds.join(", ")
+        ))
     }
 
     /// Establishes a provisional cluster once its seeds are members. Until then, returns a warning.
@@ -527,7 +522,13 @@ impl JoinLoop<'_> {
     }
 
     /// Returns `true` if this node ranks first (highest index, lowest id) or has waited too long.
+    /// No wait ends the turn of a node that brings a state along.
     fn should_bootstrap(&self, view: &View, others: &[Candidate]) -> bool {
+        let former = |id| Some((facts::read::<u64>(&view.get(&id)?.facts, FORMER_INDEX)?, id));
+        let nodes = others.iter().map(|it| it.node).chain([self.fleet.id]);
+        if let Some((_, first)) = nodes.filter_map(former).max() {
+            return first == self.fleet.id;
+        }
         let rank =
             |id| Some((facts::read::<u64>(&view.get(&id)?.facts, STORED_INDEX)?, Reverse(id)));
         let is_overdue = self.eligible_since.is_some_and(|since| since.elapsed() > DEFER_TIMEOUT);

@@ -31,6 +31,8 @@ const DISTANCE: &str = "distance";
 /// The last log index stored on a node's machine. Every node that may bootstrap sets this, to zero
 /// if it has no state.
 pub(super) const STORED_INDEX: &str = "founds";
+/// The last log index of the state that a node would begin a cluster with; see `former_state.rs`.
+pub(super) const FORMER_INDEX: &str = "former";
 /// The log index of a cluster's initial state, set by the node that bootstrapped it.
 pub(super) const START_INDEX: &str = "began";
 /// The formation whose state a new node is receiving. Replicas that leave wait for such a node.
@@ -203,7 +205,11 @@ pub(super) async fn run(fleet: &Fleet) {
                 }
             }
             // At once, because this node may be about to leave.
-            Ok(()) = sessions.changed() => gossip_timeouts(fleet, &mut timeouts).await,
+            Ok(()) = sessions.changed() => {
+                gossip_timeouts(fleet, &mut timeouts).await;
+                // Who may vote depends on the members.
+                views.mark_changed();
+            }
             _ = ticks.tick() => {
                 gossip_timeouts(fleet, &mut timeouts).await;
                 // Sessions can change while gossip does not.

@@ -2,8 +2,8 @@
 //! meet, one *yields* and joins the other, the *winner*. Its changes are then merged into the
 //! winner, and conflicts are saved to files.
 //!
-//! A fleet can split if `lost_majority=continue` lets both sides of a partition serve, if a machine
-//! without any state starts while no node runs on most seeds, or if DNS drops a running node during
+//! A fleet can split if `lost_majority=continue` lets both sides of a partition serve, if an operator
+//! begins an empty cluster while a seed does not answer, or if DNS drops a running node during
 //! a partition. `src/cluster/recovery/machine/moves.rs` says which side yields, and
 //! `src/data/keyspace/snapshot/merge.rs` compares the two states. Invariant: a merge ends only when
 //! every change is in the state or in a file.
@@ -42,12 +42,12 @@
 //!
 //! # Conflicts
 //!
-//! Conflicts are saved in the machine's temporary folder (`merge_files.rs`). The log names the
+//! Conflicts are saved in the machine's state folder (`merge_files.rs`). The log names the
 //! files, and so does the node's list of problems for an hour.
 //!
 //! | file | contents | how to use it |
 //! |---|---|---|
-//! | `split-….rdb` | the yielding side's values of the conflicting keys | Run `quorate serve --restore FILE` without `QUORATE_URL`, `QUORATE_SECRET` and `QUORATE_STORE`, and read them with a Redis client. |
+//! | `split-….rdb` | the yielding side's values of the conflicting keys | Run `quorate serve --restore FILE --keep-state 0s` without `QUORATE_URL`, `QUORATE_SECRET` and `QUORATE_STORE`, and read them with a Redis client. |
 //! | `split-….txt` | every deletion that was undone, and conflicting users, function libraries and settings. Claims appear as comments. | The lines are commands for `redis-cli`. Run those that you want. |
 //!
 //! # Limits

@@ -11,6 +11,7 @@ mod closed_ports;
 mod dns;
 mod dns_history;
 mod facts;
+mod former_state;
 mod join_order;
 mod lookup;
 mod merge;
@@ -25,7 +26,7 @@ mod tests;
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ use self::capacity::Capacity;
 pub(super) use self::dns::refresh as refresh_names;
 use self::dns_history::DnsHistory;
 pub(super) use self::facts::{deployment_fact, fnv1a, initial_facts, is_in_memory, start_fact};
+pub(crate) use self::former_state::FormerState;
 use self::join_order::JoinOrder;
 use self::pause_detector::PauseDetector;
 use self::problems::Problems;
@@ -65,10 +67,12 @@ const REJOIN_STAY: Duration = timeouts::MEETING_TIME;
 /// What the URL and the platform say about a fleet's machines.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Hosting {
-    /// How long an empty node waits for silent seeds, if the URL says.
+    /// How long an empty node waits for seeds that do not answer, if the operator has limited that.
     pub(crate) bootstrap_wait: Option<Duration>,
     /// Whether the URL leaves the choice of seeds to the node.
     pub(crate) finds_hosts: bool,
+    /// Whether the URL has no hosts, or only one on loopback.
+    pub(crate) names_no_other_machine: bool,
     /// Whether an address that DNS drops counts as a container that has ended.
     pub(crate) trusts_dns: bool,
     /// Whether that lets a minority continue outside a deploy too.
@@ -85,11 +89,10 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Returns the addresses of the machine's other processes.
     fn neighbours(&self) -> Vec<SocketAddr>;
 
-    /// Returns how long a stored copy of the state is kept after its process exits.
-    fn keep_state(&self) -> Duration;
+    /// Returns the folder that has the machine's journals.
+    fn folder(&self) -> &Path;
 
-    /// Returns how long the processes before this one have waited for a newer copy.
-    fn waited(&self) -> Duration;
+    fn keeps_journals(&self) -> bool;
 
     fn hosting(&self) -> Hosting;
 
@@ -105,6 +108,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 /// What a node finds out about its machine before its transport starts.
 pub(super) struct FleetSetup {
     pub(super) machine: Option<Arc<dyn Machine>>,
+    pub(super) former: Option<FormerState>,
     /// The folder that the machine's processes share. `None` in a simulation without files.
     pub(super) folder: Option<PathBuf>,
     /// Identifies the real machine, unless the operator has named the host.
@@ -116,6 +120,8 @@ pub(super) struct FleetSetup {
 /// What a node knows about the other machines: its seeds, their DNS names, and network problems.
 pub(super) struct Fleet {
     machine: Option<Arc<dyn Machine>>,
+    /// The state that this machine brings along, until the node is in a cluster.
+    former: Mutex<Option<FormerState>>,
     /// The folder for merge conflicts. `None` in a simulation that has no files or threads.
     folder: Option<PathBuf>,
     capacity: watch::Sender<Capacity>,
@@ -140,6 +146,7 @@ impl Fleet {
     pub(super) fn new(handles: &Handles, start: &Arc<Start>, setup: FleetSetup) -> Self {
         Self {
             machine: setup.machine,
+            former: Mutex::new(setup.former),
             folder: setup.folder,
             capacity: watch::Sender::new(Capacity { machine: setup.kernel, copy_rate: None }),
             is_simulated: setup.is_simulated,

@@ -221,7 +221,7 @@ fn load_problem(fleet: &Fleet, late_polls: &mut u32) -> Option<(String, String)>
 
 /// Reports voters without a data folder, if this node has one.
 fn disk_problem(fleet: &Fleet) -> Option<(String, String)> {
-    let text = "some voters have no data folder, so acknowledged writes may not be on disk. Give each node a data folder or vote=false";
+    let text = "some voters have no data folder, so acknowledged writes may not be on disk. Their votes move once the nodes with data folders have caught up";
     let is_mixed = fleet.consensus.is_durable() && fleet.consensus.has_in_memory_voter();
     is_mixed.then(|| ("data folders".to_owned(), text.to_owned()))
 }

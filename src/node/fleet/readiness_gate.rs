@@ -42,7 +42,6 @@ pub(in crate::node) async fn admit(node: &Node) {
     let start = &fleet.start;
     let machine = fleet.machine.as_ref();
     if start.was_held() {
-        start.mark_caught_up();
         // The wait may be long, and this node may get the only copy meanwhile.
         if let Some(machine) = machine {
             machine.admit(node).await;

@@ -71,8 +71,6 @@ pub(in crate::node) struct Start {
     was_held: bool,
     /// Whether the node has become ready without the usual wait for a vote.
     owes_wait: AtomicBool,
-    /// Whether a node that was held back has caught up with its cluster.
-    has_caught_up: AtomicBool,
     /// Whether [`Node::finish_start`](crate::node::Node::finish_start) was called and has yet to
     /// return.
     is_finishing: AtomicBool,
@@ -86,7 +84,6 @@ impl Start {
             stage: watch::Sender::new(stage),
             was_held: stage == Stage::Held,
             owes_wait: AtomicBool::new(false),
-            has_caught_up: AtomicBool::new(false),
             is_finishing: AtomicBool::new(false),
             consensus: handles.consensus.clone(),
             life: handles.life.clone(),
@@ -103,14 +100,6 @@ impl Start {
 
     pub(in crate::node) const fn was_held(&self) -> bool {
         self.was_held
-    }
-
-    pub(in crate::node) fn has_caught_up(&self) -> bool {
-        self.has_caught_up.load(Ordering::SeqCst)
-    }
-
-    pub(in crate::node) fn mark_caught_up(&self) {
-        self.has_caught_up.store(true, Ordering::SeqCst);
     }
 
     /// Leaves the wait for a vote to [`Self::finish`].

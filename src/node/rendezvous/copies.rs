@@ -7,7 +7,7 @@
 //! If a process needs a file that is damaged, or that a later release wrote, it refuses to start or
 //! stops serving, and its error names the file. The operator can start the release that wrote the
 //! file, or move the file away. The process then uses another journal, or starts empty if there is
-//! none. Like any other copy, an unreadable one is removed once it is older than `keep_state`.
+//! none.
 //!
 //! A power cut can leave a gap in a journal. After a reboot, a journal is therefore read up to its
 //! first gap, and the cluster reports that later writes may have been lost. On macOS and Windows
@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use quorate_base::ids::{FormationId, NodeId};
 use quorate_base::ordered::OrdMap;
 use quorate_base::{codec, task};
-use quorate_cluster::{Backup, Completeness, Kind, Record};
+use quorate_cluster::{ALL_LOST, Backup, Completeness, Kind, Record, decide_alone};
 use quorate_data::command::{Entry, Level};
 use quorate_data::keyspace::Limits;
 use quorate_disk::locks::Place;
@@ -51,6 +51,15 @@ pub(super) struct StoredCopies {
     last_indexes: Arc<Mutex<OrdMap<(JournalName, u64), u64>>>,
 }
 
+/// What the processes of a stopped cluster have left.
+#[derive(Default)]
+pub(super) struct Newest {
+    pub(super) state: Option<Backup>,
+    pub(super) formation: FormationId,
+    /// A text for the operator if acknowledged writes may be missing.
+    pub(super) loss: Option<&'static str>,
+}
+
 impl StoredCopies {
     pub(super) fn new(dir: ClusterDir, locks: Place, keep_state: Duration) -> Self {
         Self {
@@ -63,12 +72,8 @@ impl StoredCopies {
         }
     }
 
-    pub(super) fn assume_all_dead(self) -> Self {
-        Self { assumes_all_dead: true, ..self }
-    }
-
     pub(super) fn is_dead(&self, node: NodeId) -> bool {
-        self.assumes_all_dead || matches!(self.locks.is_held(node), Ok(false))
+        self.assumes_all_dead || matches!(self.dir.is_alive(&self.locks, node), Ok(false))
     }
 
     pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
@@ -89,9 +94,10 @@ impl StoredCopies {
         for (node, is_dead) in nodes {
             let completeness =
                 if is_dead { self.completeness_of(node) } else { Completeness::Complete };
+            let is_closed = is_dead && dir.mark_of(node) == Some(Mark::Synced);
             let trace = JournalName::records_only(node);
             // A process that stands still does not refresh its files.
-            if !is_dead || dir.age(&trace.file(RECORDS_SUFFIX)).is_ok_and(|age| age < age_max) {
+            if !is_dead || !dir.age(&trace.file(RECORDS_SUFFIX)).is_ok_and(|age| age >= age_max) {
                 records.extend(dir.read_records(trace).into_iter().map(|it| Record {
                     is_dead,
                     completeness,
@@ -104,10 +110,11 @@ impl StoredCopies {
                 } else {
                     Kind::Trace
                 };
-                records.push(Record { node, is_dead, kind, completeness, ..self.record_of(*name) });
+                let record = self.record_of(*name);
+                records.push(Record { node, is_dead, kind, completeness, is_closed, ..record });
             }
         }
-        if let Ok(Some(path)) = dir.saved_state(age_max) {
+        if let Some(path) = dir.saved_state(age_max) {
             // No journal has generation 0.
             let saved = Record::legacy(NodeId::default(), 0, FormationId::NONE, UNREADABLE_INDEX);
             let position = Backup::position_of(&path).unwrap_or_else(|| saved.position.clone());
@@ -119,27 +126,28 @@ impl StoredCopies {
     fn completeness_of(&self, node: NodeId) -> Completeness {
         match self.dir.mark_of(node) {
             Some(Mark::Behind) => Completeness::Behind,
-            Some(Mark::Current) if self.locks.is_from_earlier_boot(node) => Completeness::Unsynced,
+            Some(Mark::Current) if self.is_from_earlier_boot(node) => Completeness::Unsynced,
             Some(Mark::Current | Mark::Synced) | None => Completeness::Complete,
         }
     }
 
-    /// Touches the usable files of dead processes. Returns `true` if there are any.
-    pub(super) fn refresh(&self) -> bool {
-        let file_of = |record: &Record| match self.journal_of(record) {
-            Some(name) => name.entries(),
-            None if record.is_stored() => STATE_FILE.to_owned(),
-            None => JournalName::records_only(record.node).file(RECORDS_SUFFIX),
-        };
-        let dead = self.records().into_iter().filter(|it| it.is_dead);
-        dead.filter(|it| self.dir.touch(&file_of(it)).is_ok()).count() > 0
+    /// Returns `true` if the machine may have rebooted since `node` ran.
+    fn is_from_earlier_boot(&self, node: NodeId) -> bool {
+        match self.dir.read_synced(JournalName::records_only(node)) {
+            Some(synced) => synced.boot.is_none() || synced.boot != self.locks.boot_id(),
+            None => self.locks.is_from_earlier_boot(node),
+        }
+    }
+
+    /// Returns `true` if a power cut may have torn the last writes of `node`.
+    fn may_be_torn(&self, node: NodeId) -> bool {
+        self.dir.mark_of(node) != Some(Mark::Synced) && self.is_from_earlier_boot(node)
     }
 
     /// Returns the record of a journal that this process has stopped writing, if it still exists.
     pub(super) fn closed_copy(&self, name: JournalName) -> Option<Record> {
         let kind = Kind::Stored { generation: name.generation };
-        let exists =
-            [name.base(), name.entries()].iter().all(|it| self.dir.path().join(it).exists());
+        let exists = [name.base(), name.entries()].iter().all(|it| self.dir.file(it).exists());
         exists.then(|| Record { kind, ..self.record_of(name) })
     }
 
@@ -159,7 +167,7 @@ impl StoredCopies {
     pub(super) async fn with_exact_indexes(&self, mut records: Vec<Record>) -> Vec<Record> {
         for record in &mut records {
             let Some(name) = self.journal_of(record) else { continue };
-            let length = self.dir.path().join(name.entries()).metadata().map_or(0, |it| it.len());
+            let length = self.dir.file(&name.entries()).metadata().map_or(0, |it| it.len());
             let copies = self.clone();
             let cached =
                 self.last_indexes.try_lock().and_then(|it| it.get(&(name, length)).copied());
@@ -170,7 +178,15 @@ impl StoredCopies {
                     .ok()
                     .flatten(),
             };
-            record.position.index = record.position.index.max(end.unwrap_or(UNREADABLE_INDEX));
+            let end = end.unwrap_or(UNREADABLE_INDEX);
+            // A record can reach the disk before the entries that it follows.
+            if record.position.index > end
+                && self.may_be_torn(name.node)
+                && let Some(synced) = self.dir.read_synced(name).and_then(|mut it| it.records.pop())
+            {
+                (record.history, record.position) = (synced.history, synced.position);
+            }
+            record.position.index = record.position.index.max(end);
         }
         records
     }
@@ -178,7 +194,7 @@ impl StoredCopies {
     /// Returns a journal's last index. Blocks under the lock, so concurrent callers share a read.
     fn last_index(&self, name: JournalName, length: u64) -> Option<u64> {
         let mut cache = self.last_indexes.lock();
-        cache.retain(|(name, _), _| self.dir.path().join(name.base()).exists());
+        cache.retain(|(name, _), _| self.dir.file(&name.base()).exists());
         if let Some(end) = cache.get(&(name, length)) {
             return Some(*end);
         }
@@ -189,8 +205,30 @@ impl StoredCopies {
 
     fn journal_of(&self, copy: &Record) -> Option<JournalName> {
         let Kind::Stored { generation: generation @ 1.. } = copy.kind else { return None };
-        let guarded = JournalName { node: copy.node, generation, is_guarded: true };
-        Some(JournalName { is_guarded: self.dir.path().join(guarded.base()).exists(), ..guarded })
+        Some(JournalName::new(copy.node, generation).as_found_in(&self.dir))
+    }
+
+    /// Loads the newest copy of a cluster that exists only on this machine. The caller must hold
+    /// the startup lock, and have seen no live member.
+    pub(super) async fn load_newest(&self, limits: Limits) -> Result<Newest, Error> {
+        // Each journal is final then, even if its process still holds its lock.
+        let copies = Self { assumes_all_dead: true, ..self.clone() };
+        let records = copies.scan().await;
+        let refusal = |what| Error::Foreign { folder: self.dir.path().to_owned(), what };
+        let Some(copy) = decide_alone(records.clone()).map_err(refusal)? else {
+            let loss = records.iter().any(Record::has_position).then_some(ALL_LOST);
+            return Ok(Newest { state: None, formation: FormationId::NONE, loss });
+        };
+        let mut state = copies.load(&copy, limits).await?.detached();
+        let formation = copy.formation();
+        if formation.is_some() {
+            let later = records.iter().map(Record::formation).filter(|it| it.follows(formation));
+            let epoch = later.map(|it| it.epoch).fold(formation.epoch, u64::max);
+            state =
+                state.continuing(copy.history.for_formation(FormationId { epoch, ..formation }));
+        }
+        let loss = copy.possible_loss(&records.iter().collect::<Vec<_>>());
+        Ok(Newest { state: Some(state), formation, loss })
     }
 
     /// Reads a stored copy with its sessions, on another thread.
@@ -198,7 +236,7 @@ impl StoredCopies {
         let copies = self.clone();
         let journal = self.journal_of(copy);
         let end = copy.position.index;
-        let base = self.dir.path().join(journal.map_or(STATE_FILE.to_owned(), JournalName::base));
+        let base = self.dir.file(&journal.map_or(STATE_FILE.to_owned(), JournalName::base));
         let read = move || {
             let state = Backup::read_with_sessions(&base, limits);
             let mut state = state.map_err(|error| Error::unreadable(&base, &error))?;
@@ -222,14 +260,12 @@ impl StoredCopies {
         name: JournalName,
         mut visit: impl FnMut(u64, Entry),
     ) -> Result<u64, Error> {
-        let path = self.dir.path().join(name.entries());
+        let path = self.dir.file(&name.entries());
         let file = BackupFile::open_appended(&path);
         let mut base_index = None;
         for chunk in file.map_err(|error| Error::unreadable(&path, &error))? {
             let chunk = match chunk {
-                Err(error @ log::Error::Damaged { .. })
-                    if self.locks.is_from_earlier_boot(name.node) =>
-                {
+                Err(error @ log::Error::Damaged { .. }) if self.may_be_torn(name.node) => {
                     tracing::warn!(%error, "the machine went down before the journal was on its disk; later writes are lost");
                     break;
                 }

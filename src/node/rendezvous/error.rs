@@ -19,7 +19,7 @@ pub enum Error {
     Name(#[from] ids::Error),
     /// The folder is unusable or belongs to another user. Fix it, or choose another.
     #[error(
-        "{0}. QUORATE_RENDEZVOUS can name another folder, such as a tmpfs in a read-only container"
+        "{0}. QUORATE_RENDEZVOUS can name another folder, such as a volume in a read-only container"
     )]
     Folder(#[from] locks::Error),
     /// The folder has an unrecognized file, or a restore was requested while the cluster is
@@ -81,6 +81,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the error for a start that would serve another cluster than the intended one.
+    pub(super) fn refusal(text: String) -> Self {
+        Self::Node(node::config::Error::Room(text).into())
+    }
+
     pub(super) fn unreadable(file: &Path, cause: &dyn Display) -> Self {
         let cause = cause.to_string();
         let prefix = format!("{}: ", file.display());

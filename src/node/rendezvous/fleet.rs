@@ -1,4 +1,4 @@
-//! Starts a process that joins other machines by a URL, and coordinates it with its own machine:
+//! Starts a process that joins other machines by a URL or by seeds, and coordinates it with its own machine:
 //! which process listens on the URL's port, who its local peers are, and what data earlier
 //! processes have left.
 //!
@@ -6,50 +6,90 @@
 //! runs on a machine, one of them answers at the URL's port, or does so within two seconds.
 //!
 //! The machine's shared folder is named `<cluster>.<tag of the secret>`. In addition to the files
-//! that `mod.rs` lists, it holds `<node id>.address` and `waited`.
+//! that `mod.rs` lists, it holds `<node id>.address`.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::future::BoxFuture;
 use quorate_base::time::timeouts;
 use quorate_cluster::{CopyMode, Instance, StoreOptions};
-use quorate_disk::locks::Place;
 use quorate_disk::object_store::{Bucket, Location};
-use quorate_net::transport::Socket;
+use quorate_net::transport::{Credentials, Secret, Socket};
 
-use super::cluster_dir::ClusterDir;
 use super::copies::StoredCopies;
+use super::former::Found;
 use super::journal::Journal;
 use super::registration::Registration;
 use super::secrets::FleetFolder;
-use super::{Error, address};
-use crate::node::config::{NodeConfig, Platform, Url};
+use super::{Error, KEEP_FOR_EVER, Root, address};
+use crate::node::config::{DnsTrust, NodeConfig, Platform, Url};
 use crate::node::fleet::fnv1a;
-use crate::node::{Config, Hosting, Machine, Node, Parts, copy_variable};
+use crate::node::{Config, Footing, Hosting, Machine, Node, Parts, StartError, copy_variable};
 
-/// How often a joining process saves the time that it has waited.
-const WAIT_INTERVAL: Duration = Duration::from_secs(5);
+/// Stands for the secret's tag in the folder's name if the nodes have certificates.
+const CERTIFICATES_TAG: &str = "certificates";
 
-/// Starts a fleet node, without waiting until it is ready.
+/// Returns the tags of the secrets in `config`, the current one first.
+pub(super) fn tags(config: &Config) -> Result<Vec<String>, Error> {
+    Ok(match config.credentials([0; 32]).map_err(StartError::Config)? {
+        Credentials::Secret { current, previous } => {
+            [current].iter().chain(&previous).map(Secret::tag).collect()
+        }
+        Credentials::Pem { .. } => vec![CERTIFICATES_TAG.to_owned()],
+    })
+}
+
+/// Starts a node that has seeds or a secret instead of a URL, without waiting until it is ready.
+pub(super) async fn start_with_seeds(
+    folder: FleetFolder,
+    mut config: Config,
+    keep_state: Duration,
+    mut former: Found,
+) -> Result<Node, Error> {
+    let dir = folder.seat.dir.clone();
+    let mut socket = None;
+    // A node on a port that nobody knows would begin an empty cluster at once.
+    if config.node.listen.port() == 0 && (folder.seat.was_in_use || dir.has_records(keep_state)) {
+        let (bound, address) = address::bind(config.node.listen)?;
+        (socket, config.node.listen) = (Some(Socket::Real(bound)), address);
+    }
+    // Its lock is where nodes with data folders have theirs.
+    let locks = crate::node::lock_location(&config);
+    let copies = StoredCopies::new(dir, locks, keep_state);
+    let hosting = Hosting {
+        bootstrap_wait: Url::bootstrap_wait_variable().map_err(StartError::Config)?,
+        ..Hosting::default()
+    };
+    let machine = FleetMachine { hosting, ..FleetMachine::new(copies) };
+    let footing = Footing {
+        machine: Some(Arc::new(machine)),
+        former: former.state.take(),
+        ..Footing::new(copy_variable()?.unwrap_or(CopyMode::Always))
+    };
+    let node = Node::start_on_system(config, socket, footing).await?;
+    folder.keep_for(&node);
+    Ok(node)
+}
+
+/// Starts a node of the fleet of `url`, without waiting until it is ready.
 pub(super) async fn start(
-    folder: &Path,
+    folder: FleetFolder,
     url: &Url,
     mut config: Config,
     keep_state: Duration,
-    cancel: Option<BoxFuture<'_, ()>>,
+    mut former: Found,
+    cancel: impl Future<Output = Error>,
 ) -> Result<Node, Error> {
-    let store = url.store_or_variable().map_err(crate::node::StartError::Config)?;
-    let folder = open_folder(folder, url, &mut config, keep_state).await?;
-    let dir = folder.dir.clone();
+    let store = url.store_or_variable().map_err(StartError::Config)?;
+    let dir = folder.seat.dir.clone();
+    config.node.lock_dir.get_or_insert_with(|| dir.meeting_path().to_owned());
     let (url, detected) = tokio::select! {
         biased;
         found = address::find(url, store.as_ref()) => found,
-        Some(()) = OptionFuture::from(cancel) => {
-            return Err(Error::Stopped("it was shut down while it waited for DNS".to_owned()));
-        }
+        error = cancel => return Err(error),
     };
     let url = &url;
     url.apply(&mut config);
@@ -70,10 +110,13 @@ pub(super) async fn start(
     let has_direct_ports = config.node.advertise.is_none();
     config.node.advertise.get_or_insert(SocketAddr::new(ip, listen.port()));
     let locks = dir.locks(config.node.lock_dir.as_ref());
-    let machine = FleetMachine::new(dir, locks, url, keep_state, (store, None));
+    let machine =
+        FleetMachine::of_url(StoredCopies::new(dir, locks, keep_state), url, (store, None))?;
     let copy = url.copy.or(copy_variable()?).unwrap_or(CopyMode::Auto);
-    let node = Node::start_on_system(config, Some((Socket::Real(socket), machine)), copy).await?;
-    folder.attach(&node);
+    let footing =
+        Footing { machine: Some(machine), former: former.state.take(), ..Footing::new(copy) };
+    let node = Node::start_on_system(config, Some(Socket::Real(socket)), footing).await?;
+    folder.keep_for(&node);
     tracing::info!(fleet = %url, address = %node.address(), "seeking the fleet");
     if has_direct_ports && first.port() != 0 && first != listen {
         node.spawn("seed port", take_over_seed_port(node.clone(), first));
@@ -110,32 +153,20 @@ pub fn assemble_with_store<'a>(
 ) -> BoxFuture<'a, Result<Node, Error>> {
     Box::pin(async move {
         let url = &url.clone().at(|| config.node.listen.ip());
-        let dir = open_folder(folder, url, &mut config, super::DEFAULT_KEEP_STATE).await?.dir;
-        let locks = parts.locks.clone();
-        let store = (url.store.as_deref().cloned(), bucket);
-        let machine = FleetMachine::new(dir, locks, url, super::DEFAULT_KEEP_STATE, store);
-        Ok(Box::pin(Node::from_parts(
-            config,
-            parts,
-            Some(machine),
-            url.copy.unwrap_or(CopyMode::Auto),
-        ))
-        .await?)
+        url.apply(&mut config);
+        config.check().map_err(StartError::Config)?;
+        let keep_state = url.keep_state.unwrap_or(KEEP_FOR_EVER);
+        let root = Root::at(folder);
+        let folder =
+            FleetFolder::open(&root, &config.cluster.id, &tags(&config)?, keep_state).await?;
+        let dir = folder.seat.dir.clone();
+        config.node.lock_dir.get_or_insert_with(|| dir.meeting_path().to_owned());
+        let copies = StoredCopies::new(dir, parts.locks.clone(), keep_state);
+        let machine = FleetMachine::of_url(copies, url, (url.store.as_deref().cloned(), bucket))?;
+        let copy = url.copy.unwrap_or(CopyMode::Auto);
+        let footing = Footing { machine: Some(machine), ..Footing::new(copy) };
+        Ok(Box::pin(Node::from_parts(config, parts, footing)).await?)
     })
-}
-
-async fn open_folder(
-    root: &Path,
-    url: &Url,
-    config: &mut Config,
-    keep_state: Duration,
-) -> Result<FleetFolder, Error> {
-    url.apply(config);
-    config.check().map_err(crate::node::StartError::Config)?;
-    let age_max = url.keep_state.unwrap_or(keep_state);
-    let folder = FleetFolder::open(root, &config.cluster.id, &url.secret, age_max).await?;
-    config.node.lock_dir.get_or_insert_with(|| folder.dir.path().to_owned());
-    Ok(folder)
 }
 
 /// Also listens on the URL's port once the process that holds it exits.
@@ -158,30 +189,9 @@ async fn take_over_seed_port(node: Node, first: SocketAddr) {
     }
 }
 
-/// Touches the stored copies and saves the elapsed wait until the node is ready. A restart by a
-/// supervisor then neither resets the wait nor lets the copies expire.
-async fn persist_wait(node: Node, copies: StoredCopies, mut waited: Duration) -> Result<(), Error> {
-    loop {
-        tokio::select! {
-            biased;
-            () = node.ends() => return Ok(()),
-            () = node.ready() => return copies.dir.set_waited(None),
-            () = tokio::time::sleep(WAIT_INTERVAL) => waited = waited.saturating_add(WAIT_INTERVAL),
-        }
-        if node.0.start.has_caught_up() {
-            return copies.dir.set_waited(None);
-        }
-        if copies.refresh() {
-            copies.dir.set_waited(Some(waited))?;
-        }
-    }
-}
-
 #[derive(Debug)]
 struct FleetMachine {
     copies: StoredCopies,
-    /// How long the processes before this one have waited.
-    waited: Duration,
     hosting: Hosting,
     journal: OnceLock<Arc<Journal>>,
     store: (Option<Location>, Option<Bucket>),
@@ -189,22 +199,30 @@ struct FleetMachine {
 }
 
 impl FleetMachine {
-    fn new(
-        dir: ClusterDir,
-        locks: Place,
+    fn new(copies: StoredCopies) -> Self {
+        Self {
+            copies,
+            hosting: Hosting::default(),
+            journal: OnceLock::new(),
+            store: (None, None),
+            store_options: StoreOptions::default(),
+        }
+    }
+
+    fn of_url(
+        copies: StoredCopies,
         url: &Url,
-        keep_state: Duration,
         store: (Option<Location>, Option<Bucket>),
-    ) -> Arc<Self> {
-        let copies = StoredCopies::new(dir, locks, url.keep_state.unwrap_or(keep_state));
-        let waited = copies.dir.waited(copies.keep_state).unwrap_or_default();
+    ) -> Result<Arc<Self>, StartError> {
         let platform = Platform::detect();
         let deployment = platform.deployment.as_deref().map(fnv1a);
+        let dns_trust = url.dns_trust_on(&platform);
         let hosting = Hosting {
-            bootstrap_wait: url.bootstrap_wait,
+            bootstrap_wait: url.bootstrap_wait.or(Url::bootstrap_wait_variable()?),
             finds_hosts: url.finds_hosts,
-            trusts_dns: url.trusts_dns != Some(false),
-            trusts_dns_alone: url.trusts_dns == Some(true),
+            names_no_other_machine: url.names_no_other_machine(),
+            trusts_dns: dns_trust != DnsTrust::Never,
+            trusts_dns_alone: dns_trust == DnsTrust::Always,
             deployment,
         };
         let instance =
@@ -218,23 +236,20 @@ impl FleetMachine {
             instance: (url.names_no_other_machine() && !platform.stops_first).then_some(instance),
             ..*url.store_options
         };
-        Arc::new(Self { copies, waited, hosting, journal: OnceLock::new(), store, store_options })
+        Ok(Arc::new(Self { hosting, store, store_options, ..Self::new(copies) }))
     }
 }
 
 impl Machine for FleetMachine {
     fn attach(&self, node: &Node) {
+        if let Err(error) = self.copies.dir.show_alive(&self.copies.locks, node) {
+            return node.fail(&error.to_string());
+        }
         if let Err(error) = self.copies.dir.write_address(node.id(), node.address()) {
             tracing::warn!(%error, "the other processes of this machine find this one only through the seeds");
         }
         if !self.copies.keep_state.is_zero() {
             self.journal.get_or_init(|| Journal::new(self.copies.clone(), node));
-            let task = persist_wait(node.clone(), self.copies.clone(), self.waited);
-            node.task("time waited").spawn(async move {
-                if let Err(error) = task.await {
-                    tracing::warn!(%error, "cannot save how long this machine has waited");
-                }
-            });
         }
     }
 
@@ -243,12 +258,12 @@ impl Machine for FleetMachine {
         processes.into_values().map(|process| process.address).collect()
     }
 
-    fn keep_state(&self) -> Duration {
-        self.copies.keep_state
+    fn folder(&self) -> &Path {
+        self.copies.dir.path()
     }
 
-    fn waited(&self) -> Duration {
-        self.waited
+    fn keeps_journals(&self) -> bool {
+        !self.copies.keep_state.is_zero()
     }
 
     fn hosting(&self) -> Hosting {

@@ -1,81 +1,82 @@
 //! The names and the format of the *journal* files, in which a node without a data folder records
-//! its writes so that they survive a crash of all processes.
+//! its writes so that they survive the end of all processes.
 //!
-//! `copies.rs` reads them. Invariants: a journal counts only if its base exists; a file that
-//! release 0.2.0 cannot read has a name that it ignores.
+//! `copies.rs` reads them. Invariant: a journal counts only if its base exists, and the base gets
+//! its name only when the other files are on disk.
 //!
 //! ```text
-//! feature level 2        from level 3 on
-//! <node id>.<n>.base     <node id>.<n>.snapshot   the base state, in the backup format
-//! <node id>.<n>.entries  <node id>.<n>.log        the base's index, then (index, entry) chunks
-//! <node id>.<n>.epoch.<e>    empty; marks that the journal reached epoch e (not in 0.2.0)
-//! <node id>.<n>.branch       the journal's branch; if missing, it matches any branch
-//! <node id>.<n>.branch.json  history, last leader and holders (up to 0.3.0: removed, never read)
+//! <node id>.<n>.snapshot     the base state, in the backup format
+//! <node id>.<n>.log          the base's index, then (index, entry) chunks
+//! <node id>.<n>.branch.json  the record: history, last leader and holders
+//! <node id>.<n>.synced.json  the record at the last sync, and the id of the machine's boot
 //! ```
 //!
 //! The entries file is a snapshot file without an end marker. Generation 0 has only records: the
 //! node's position, and its promises. `journal_mark.rs` adds one file to it.
+//!
+//! Up to release 0.8.0, there was no `synced.json`, and at feature level 2 the first two files ended
+//! in `base` and `entries`. Up to 0.3.0, `epoch.<e>` and `branch` stood for the record.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use quorate_base::ids::{Branch, FormationId, NodeId};
-use quorate_base::ordered::{ColdSort, OrdSet};
+use quorate_base::ordered::OrdSet;
 use quorate_base::{codec, task};
 use quorate_cluster::Record;
-use quorate_data::command::{Entry, Level};
+use quorate_data::command::Entry;
+use quorate_disk::locks;
 use quorate_disk::log::Encoder;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
 
-use super::cluster_dir::ClusterDir;
-use super::downgrade_guard::ignore_kind;
-use super::state_file::{SIZE_MAX, create_private, is_snapshot, too_large};
+use super::cluster_dir::{ClusterDir, sync_folder, touch};
 
 /// How many bytes of entries wait in memory for room on the disk.
 const BACKLOG_MAX: u64 = 64 * 1024 * 1024;
 const BRANCH_SUFFIX: &str = "branch";
 pub(super) const RECORDS_SUFFIX: &str = "branch.json";
+const SYNCED_SUFFIX: &str = "synced.json";
 
 /// Identifies a journal and derives its file names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct JournalName {
     pub(super) node: NodeId,
     pub(super) generation: u64,
-    /// Whether the files use the names that release 0.2.0 ignores.
-    pub(super) is_guarded: bool,
+    /// Whether the files have the names that earlier releases used at feature level 2.
+    has_early_names: bool,
 }
 
 impl JournalName {
-    pub(super) fn new(node: NodeId, generation: u64, level: Level) -> Self {
-        Self { node, generation, is_guarded: level >= Level::V0_3 }
+    pub(super) const fn new(node: NodeId, generation: u64) -> Self {
+        Self { node, generation, has_early_names: false }
     }
 
     /// Returns generation 0, which holds the records that a node keeps even without a journal.
     pub(super) const fn records_only(node: NodeId) -> Self {
-        Self { node, generation: 0, is_guarded: false }
+        Self::new(node, 0)
+    }
+
+    /// Returns this journal with the names that it has in `dir`.
+    pub(super) fn as_found_in(self, dir: &ClusterDir) -> Self {
+        Self { has_early_names: !dir.file(&self.base()).exists(), ..self }
     }
 
     pub(super) fn base(self) -> String {
-        self.file(if self.is_guarded { "snapshot" } else { "base" })
+        self.file(if self.has_early_names { "base" } else { "snapshot" })
     }
 
     pub(super) fn entries(self) -> String {
-        self.file(if self.is_guarded { "log" } else { "entries" })
-    }
-
-    fn epoch(self, epoch: u64) -> String {
-        self.file(&format!("epoch.{epoch}"))
+        self.file(if self.has_early_names { "entries" } else { "log" })
     }
 
     pub(super) fn file(self, suffix: &str) -> String {
         format!("{}.{}.{suffix}", self.node, self.generation)
-    }
-
-    /// Returns `true` if both identify the same journal, guarded or not.
-    pub(super) fn is_same(self, other: Self) -> bool {
-        (self.node, self.generation) == (other.node, other.generation)
     }
 
     /// Returns the journal that has a file of exactly this name, even an incomplete one, and the
@@ -83,26 +84,43 @@ impl JournalName {
     fn from_file_name(file: &str) -> Option<(Self, FormatTest)> {
         let (node, rest) = file.split_once('.')?;
         let (generation, suffix) = rest.split_once('.')?;
-        let is_format: FormatTest = match suffix {
-            "base" | "base.new" | "entries" | "snapshot" | "snapshot.new" | "log" => is_snapshot,
+        let kind = suffix.strip_suffix(".new").unwrap_or(suffix);
+        let is_format: FormatTest = match kind {
+            "base" | "entries" | "snapshot" | "log" => is_snapshot,
             BRANCH_SUFFIX => is_branch,
-            RECORDS_SUFFIX | "branch.json.new" => |start| start.starts_with(b"[{\"node\":"),
+            RECORDS_SUFFIX => |start| start.starts_with(b"[{\"node\":"),
+            SYNCED_SUFFIX => |start| start.starts_with(b"{\"boot\":"),
             // Marks and epochs have no data.
             "branch.mark" => |_| false,
             _ if suffix.strip_prefix("epoch.")?.parse::<u64>().is_ok() => |_| false,
             _ => return None,
         };
-        let is_guarded = matches!(suffix, "snapshot" | "snapshot.new" | "log");
-        let name =
-            Self { node: node.parse().ok()?, generation: generation.parse().ok()?, is_guarded };
+        let name = Self {
+            node: node.parse().ok()?,
+            generation: generation.parse().ok()?,
+            has_early_names: matches!(kind, "base" | "entries"),
+        };
         (name.file(suffix) == file).then_some((name, is_format))
     }
 }
 
 type FormatTest = fn(&[u8]) -> bool;
 
+/// Returns `true` for the first bytes of a saved state, or of a journal's base or entries.
+pub(super) fn is_snapshot(start: &[u8]) -> bool {
+    start.starts_with(b"QUORSNAP")
+}
+
 fn is_branch(text: &[u8]) -> bool {
     str::from_utf8(text).is_ok_and(|text| Branch::parse_at(text, 1).is_some())
+}
+
+/// The contents of `synced.json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Synced {
+    /// `None` if the system has no boot id.
+    pub(super) boot: Option<String>,
+    pub(super) records: Vec<Record>,
 }
 
 #[derive(Debug)]
@@ -117,13 +135,14 @@ enum Pending {
 #[derive(Debug)]
 pub(super) struct JournalWriter {
     name: JournalName,
-    file: File,
+    pub(super) file: Arc<File>,
     encoder: Encoder,
     /// The size of all entries, and of those that are in the file.
     bytes: u64,
     written: u64,
     backlog: VecDeque<Pending>,
-    formation: FormationId,
+    /// The last record that was written.
+    record: Record,
     pub(super) has_base: bool,
 }
 
@@ -133,18 +152,21 @@ impl JournalWriter {
         let mut file = create_private(&dir.path().join(name.entries()))?;
         let (encoder, head) = Encoder::begin(&codec::encode(&record.position.index));
         file.write_all(&head)?;
-        let mut writer = Self {
+        dir.write_records(name, &[record])?;
+        Ok(Self {
             name,
-            file,
+            file: Arc::new(file),
             encoder,
             bytes: 0,
             written: 0,
             backlog: VecDeque::new(),
-            formation: FormationId::NONE,
+            record: record.clone(),
             has_base: false,
-        };
-        writer.write_record(dir, record)?;
-        Ok(writer)
+        })
+    }
+
+    pub(super) const fn record(&self) -> &Record {
+        &self.record
     }
 
     pub(super) const fn name(&self) -> JournalName {
@@ -155,16 +177,10 @@ impl JournalWriter {
         self.bytes
     }
 
-    /// Writes the record for subsequent entries, and the equivalent files for release 0.3.0.
+    /// Writes the record for subsequent entries.
     fn write_record(&mut self, dir: &ClusterDir, record: &Record) -> io::Result<()> {
-        let formation = record.formation();
         dir.write_records(self.name, &[record])?;
-        if self.formation != formation {
-            create_private(&dir.path().join(self.name.epoch(formation.epoch)))?;
-            create_private(&dir.path().join(self.name.file(BRANCH_SUFFIX)))?
-                .write_all(formation.branch().to_string().as_bytes())?;
-            self.formation = formation;
-        }
+        self.record.clone_from(record);
         Ok(())
     }
 
@@ -181,9 +197,6 @@ impl JournalWriter {
 
     /// Writes what was pushed, in order. After an error, the next call goes on at the same byte.
     pub(super) fn flush(&mut self, dir: &ClusterDir) -> io::Result<()> {
-        if self.bytes > (SIZE_MAX * 2_u64).as_u64() {
-            return Err(too_large(SIZE_MAX * 2_u64));
-        }
         while let Some(mut next) = self.backlog.pop_front() {
             let result = match &mut next {
                 Pending::Entry(rest) => self.write_rest(rest),
@@ -199,7 +212,7 @@ impl JournalWriter {
 
     fn write_rest(&mut self, rest: &mut Bytes) -> io::Result<()> {
         while !rest.is_empty() {
-            match self.file.write(rest) {
+            match self.file.as_ref().write(rest) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     rest.advance(count);
@@ -212,6 +225,10 @@ impl JournalWriter {
         Ok(())
     }
 
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
     /// Returns `true` if the files have the base and all that was pushed.
     pub(super) fn is_complete(&self) -> bool {
         self.has_base && self.backlog.is_empty()
@@ -222,55 +239,39 @@ impl JournalWriter {
         self.bytes.saturating_sub(self.written) > BACKLOG_MAX
     }
 
-    /// Hard-links the files under their names for `level`, so that the journal is always complete
-    /// under some name. Returns the old name if it changed.
-    pub(super) fn link(
-        &mut self,
-        dir: &ClusterDir,
-        level: Level,
-    ) -> io::Result<Option<JournalName>> {
-        let old = self.name;
-        let new = JournalName::new(self.name.node, self.name.generation, level);
-        if old.is_guarded || !new.is_guarded {
-            return Ok(None);
-        }
-        let path = |name| dir.path().join(name);
-        fs::hard_link(path(old.entries()), path(new.entries()))?;
-        // A base that is still being written is renamed once it is complete.
-        ignore_kind(fs::hard_link(path(old.base()), path(new.base())), io::ErrorKind::NotFound)?;
-        self.name = new;
-        Ok(Some(old))
-    }
-
     /// Updates the files' modification times. Fails if a file is missing.
     pub(super) fn touch(&self, dir: &ClusterDir) -> io::Result<()> {
         let name = self.name;
-        let epoch = self.formation.epoch;
-        let files = [
-            name.base(),
-            name.entries(),
-            name.epoch(epoch),
-            name.file(BRANCH_SUFFIX),
-            name.file(RECORDS_SUFFIX),
-        ];
-        files.iter().try_for_each(|file| dir.touch(file))
-    }
-
-    /// Makes the journal survive a power cut. Blocks.
-    pub(super) fn sync(&self, dir: &ClusterDir) -> io::Result<()> {
-        self.file.sync_data()?;
-        File::options()
-            .write(true)
-            .open(dir.path().join(self.name.file(RECORDS_SUFFIX)))?
-            .sync_data()
+        let files = [name.base(), name.entries(), name.file(RECORDS_SUFFIX)];
+        files.iter().try_for_each(|file| touch(&dir.file(file)))
     }
 }
 
 impl ClusterDir {
-    pub(super) fn touch(&self, name: &str) -> io::Result<()> {
-        let file = File::options().write(true).open(self.path().join(name))?;
-        let modified = file.metadata()?.modified()?;
-        file.set_modified(modified + modified.elapsed().unwrap_or_default())
+    pub(super) fn age(&self, name: &str) -> io::Result<Duration> {
+        // A time in the future means that the clock was set back, and counts as age zero.
+        Ok(fs::metadata(self.file(name))?.modified()?.elapsed().unwrap_or_default())
+    }
+
+    /// Writes and syncs a journal's base on another thread. Returns its size.
+    pub(super) async fn write_base(
+        &self,
+        name: JournalName,
+        mut chunks: mpsc::Receiver<Bytes>,
+    ) -> io::Result<u64> {
+        let path = self.path().join(name.base());
+        let write = move || {
+            let mut size = 0_u64;
+            replace_synced(&path, &mut |file| {
+                while let Some(chunk) = chunks.blocking_recv() {
+                    size = size.saturating_add(chunk.len() as u64);
+                    file.write_all(&chunk)?;
+                }
+                Ok(())
+            })?;
+            path.parent().map_or(Ok(()), sync_folder).map(|()| size)
+        };
+        task::spawn_blocking(write).await?
     }
 
     /// Atomically replaces the records of a journal.
@@ -281,16 +282,27 @@ impl ClusterDir {
         fs::rename(temp_path, path)
     }
 
-    /// Returns the records of a journal. An earlier release writes none, and a power cut can leave
-    /// the file empty.
+    /// Replaces the copy of a journal's records that survives a power cut, once the folder is
+    /// synced too. Blocks.
+    pub(super) fn write_synced(&self, name: JournalName, synced: &Synced) -> io::Result<()> {
+        let bytes = serde_json::to_vec(synced)?;
+        replace_synced(&self.path().join(name.file(SYNCED_SUFFIX)), &mut |it| it.write_all(&bytes))
+    }
+
+    pub(super) fn read_synced(&self, name: JournalName) -> Option<Synced> {
+        serde_json::from_slice(&fs::read(self.file(&name.file(SYNCED_SUFFIX))).ok()?).ok()
+    }
+
+    /// Returns the records of a journal, or those of its last sync if a power cut has torn them.
     pub(super) fn read_records(&self, name: JournalName) -> Vec<Record> {
-        let bytes = fs::read(self.path().join(name.file(RECORDS_SUFFIX))).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
+        let bytes = fs::read(self.file(&name.file(RECORDS_SUFFIX))).unwrap_or_default();
+        let records = serde_json::from_slice(&bytes).ok();
+        records.or_else(|| Some(self.read_synced(name)?.records)).unwrap_or_default()
     }
 
     /// Returns a journal's formation according to the files that release 0.3.0 writes.
     pub(super) fn formation_of(&self, name: JournalName) -> Option<FormationId> {
-        let branch = fs::read_to_string(self.path().join(name.file(BRANCH_SUFFIX))).ok()?;
+        let branch = fs::read_to_string(self.file(&name.file(BRANCH_SUFFIX))).ok()?;
         Branch::parse_at(&branch, self.epoch_of(name)?)
     }
 
@@ -303,7 +315,7 @@ impl ClusterDir {
         let mut files = Vec::new();
         for file in self.names().unwrap_or_default() {
             let Some((name, is_format)) = JournalName::from_file_name(&file) else { continue };
-            if !nodes.contains(&name.node) && self.is_own(&file, &is_format) {
+            if !nodes.contains(&name.node) && locks::is_own_file(&self.file(&file), &is_format) {
                 nodes.insert(name.node);
             }
             files.push((name, file));
@@ -321,23 +333,49 @@ impl ClusterDir {
     /// Lists the journals that have a base and are younger than `age_max`.
     pub(super) fn usable_journals(&self, age_max: Duration) -> Vec<JournalName> {
         let is_usable = |name: &JournalName| {
-            self.path().join(name.base()).exists()
+            self.file(&name.base()).exists()
                 && self.age(&name.entries()).is_ok_and(|age| age < age_max)
         };
         self.journals().into_iter().filter(is_usable).collect()
     }
 
-    /// Removes the matching journals on a blocking thread, since large files take long.
+    /// Returns whether a saved state or a journal here is younger than `age_max`.
+    pub(crate) fn has_state(&self, age_max: Duration) -> bool {
+        self.saved_state(age_max).is_some() || !self.usable_journals(age_max).is_empty()
+    }
+
+    /// Like [`Self::has_state`], but the position of a node without a journal counts too.
+    pub(crate) fn has_records(&self, age_max: Duration) -> bool {
+        let is_recent = |(_, file): &(_, String)| self.age(file).is_ok_and(|age| age < age_max);
+        self.saved_state(age_max).is_some() || self.journal_files().iter().any(is_recent)
+    }
+
+    /// Removes the matching journals on a blocking thread, since large files take long. What fails
+    /// is left for the next cleanup.
     pub(super) async fn remove_journals(&self, should_remove: impl Fn(JournalName) -> bool) {
         let mut files = self.journal_files();
         files.retain(|(name, _)| should_remove(*name));
-        // Remove the base first: without it, the other files are ignored.
-        files.cold_sort_by_key(|(name, file)| name.base() != *file);
-        for (_, file) in files {
-            let path = self.path().join(file);
-            // Another process may have removed the file. Otherwise the next cleanup retries.
-            let _removed = task::spawn_blocking(|| fs::remove_file(path)).await;
+        if files.is_empty() {
+            return;
         }
+        let dir = self.clone();
+        let remove = move || {
+            let (bases, others): (Vec<_>, Vec<_>) =
+                files.into_iter().partition(|(name, file)| name.base() == *file);
+            let remove = |(_, file): &(_, String)| drop(fs::remove_file(dir.file(file)));
+            // Without its base, the other files of a journal are ignored, also after a power cut.
+            bases.iter().for_each(remove);
+            if bases.is_empty() || sync_folder(dir.path()).is_ok() {
+                others.iter().for_each(remove);
+            }
+        };
+        let _has_panicked = task::spawn_blocking(remove).await.is_err();
+    }
+
+    /// Removes every copy of the state and every record.
+    pub(crate) async fn remove_state(&self) {
+        self.remove_saved_state();
+        self.remove_journals(|_| true).await;
     }
 
     fn epoch_of(&self, name: JournalName) -> Option<u64> {
@@ -345,4 +383,35 @@ impl ClusterDir {
         let files = self.names().unwrap_or_default();
         files.iter().filter_map(|file| file.strip_prefix(&prefix)?.parse().ok()).max()
     }
+}
+
+/// Gives `path` the contents that `write` produces, once they are on disk. Blocks.
+fn replace_synced(
+    path: &Path,
+    write: &mut dyn FnMut(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    let temp_path = path.with_added_extension("new");
+    let result = create_private(&temp_path).and_then(|mut file| {
+        write(&mut file)?;
+        file.sync_data()?;
+        fs::rename(&temp_path, path)
+    });
+    if result.is_err() {
+        // Best effort: a cleanup removes a leftover.
+        let _ignored = fs::remove_file(&temp_path);
+    }
+    result
+}
+
+/// Creates an empty owner-only file, replacing any existing one.
+pub(super) fn create_private(path: &Path) -> io::Result<File> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.open(path)
 }

@@ -2,22 +2,22 @@
 //! restart must know if writes are missing from it, for example because the disk was full.
 //!
 //! The mark is the length of the file `<node id>.0.branch.mark`. That file has no data, so the mark
-//! can be changed on a full disk. Releases up to 0.4.0 write none, and remove it with the journal.
+//! can be changed on a full disk. Releases up to 0.4.0 wrote none.
 //!
 //! ```text
 //! length 0   an applied entry is in no journal
 //! length 1   a journal has every applied entry
-//! length 2   the same, and the journal is closed and synced
+//! length 2   the node has stopped, and a synced journal has its whole log
 //! ```
 
 use std::fs::File;
 use std::io;
+use std::sync::Arc;
 
 use quorate_base::ids::NodeId;
 
-use super::cluster_dir::ClusterDir;
-use super::journal_files::JournalName;
-use super::state_file::create_private;
+use super::cluster_dir::{ClusterDir, touch};
+use super::journal_files::{JournalName, create_private};
 
 const SUFFIX: &str = "branch.mark";
 
@@ -38,12 +38,16 @@ fn file_name(node: NodeId) -> String {
 pub(super) struct MarkFile {
     mark: Mark,
     /// `None` until the file has the length of `mark`.
-    file: Option<File>,
+    file: Option<Arc<File>>,
 }
 
 impl MarkFile {
     pub(super) const fn get(&self) -> Mark {
         self.mark
+    }
+
+    pub(super) fn file(&self) -> Option<Arc<File>> {
+        self.file.clone()
     }
 
     /// Changes the mark, and creates its file if necessary. Costs nothing if both are as they were.
@@ -53,7 +57,7 @@ impl MarkFile {
         }
         let file = match self.file.take() {
             Some(file) => file,
-            None => create_private(&dir.path().join(file_name(node)))?,
+            None => Arc::new(create_private(&dir.path().join(file_name(node)))?),
         };
         file.set_len(mark as u64)?;
         self.file = Some(file);
@@ -63,14 +67,14 @@ impl MarkFile {
     /// Keeps a cleaner of temporary files away. If one has removed the file, the next call of
     /// [`MarkFile::set`] creates it again.
     pub(super) fn touch(&mut self, dir: &ClusterDir, node: NodeId) {
-        self.file.take_if(|_| dir.touch(&file_name(node)).is_err());
+        self.file.take_if(|_| touch(&dir.file(&file_name(node))).is_err());
     }
 }
 
 impl ClusterDir {
     /// Returns the mark of `node`, or `None` if it has left none.
     pub(super) fn mark_of(&self, node: NodeId) -> Option<Mark> {
-        Some(match self.path().join(file_name(node)).metadata().ok()?.len() {
+        Some(match self.file(&file_name(node)).metadata().ok()?.len() {
             0 => Mark::Behind,
             1 => Mark::Current,
             _ => Mark::Synced,

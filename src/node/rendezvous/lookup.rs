@@ -3,14 +3,12 @@
 //! Invariant: no file is created, changed or removed.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::path::{Path, PathBuf};
 
 use quorate_base::ids::Label;
-use quorate_base::ordered::ColdSort;
 use quorate_net::transport::Secret;
 
-use super::cluster_dir::ClusterDir;
-use super::{Error, address};
+use super::cluster_dir::{ClusterDir, Scope};
+use super::{Error, Root, address};
 use crate::node::config::Url;
 
 /// A cluster with live processes of this user on this machine.
@@ -32,31 +30,20 @@ pub(crate) enum SecretInfo {
     Unknown,
 }
 
-/// Lists the clusters in `folder` that have live processes, sorted by name. Skips unreadable ones.
-pub(crate) fn running_clusters(folder: &Path) -> Vec<LocalCluster> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    paths.cold_sort();
-    let folders = paths.iter().filter(|path| path.is_dir());
-    folders.filter_map(|path| read_cluster(folder, path.file_name()?.to_str()?)).collect()
+/// Lists the clusters that have live processes, sorted by name. Skips unreadable ones.
+pub(crate) fn running_clusters(root: &Root) -> Vec<LocalCluster> {
+    root.cluster_dirs().iter().filter_map(read_cluster).collect()
 }
 
-fn read_cluster(root: &Path, folder: &str) -> Option<LocalCluster> {
-    let (name, tag) =
-        folder.split_once('.').map_or((folder, None), |(name, tag)| (name, Some(tag)));
-    let name = name.parse().ok()?;
-    let dir = ClusterDir::open(root, folder).ok()?;
-    let secret = match tag {
-        Some(_) => SecretInfo::Tags(dir.tags()),
-        None => dir.secret().ok()?.map_or(SecretInfo::Unknown, SecretInfo::Secret),
+fn read_cluster(dir: &ClusterDir) -> Option<LocalCluster> {
+    let secret = match dir.scope() {
+        Scope::Fleet => SecretInfo::Tags(dir.tags()),
+        Scope::Machine => dir.secret().ok()?.map_or(SecretInfo::Unknown, SecretInfo::Secret),
+        // Only its HTTP port reaches it.
+        Scope::Server => return None,
     };
     let addresses = dir.addresses().ok()?;
-    (!addresses.is_empty()).then_some(LocalCluster { name, secret, addresses })
-}
-
-pub(crate) fn has_state(folder: &Path) -> bool {
-    let open = || ClusterDir::open(folder.parent()?, folder.file_name()?.to_str()?).ok();
-    folder.is_dir() && open().is_some_and(|dir| dir.has_recent_state(super::DEFAULT_KEEP_STATE))
+    (!addresses.is_empty()).then_some(LocalCluster { name: dir.cluster()?, secret, addresses })
 }
 
 /// Binds any free UDP port, on the address by which this machine reaches `seeds`.

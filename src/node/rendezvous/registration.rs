@@ -1,9 +1,9 @@
 //! Registers a process in the folder that the processes of one machine share, and decides at
-//! shutdown which of them is the last and so must save the data.
+//! shutdown which of them is the last and so must leave a journal.
 //!
 //! A leaving member relies on another only if it sees one staying while it holds the entry lock, so
 //! of several concurrent leavers one becomes the last. A member stays listed until others have
-//! taken over or none can. The last member holds the entry lock until the state is saved, so no new
+//! taken over or none can. The last member holds the entry lock until its journal is closed, so no new
 //! cluster starts meanwhile.
 //!
 //! # A restart of all processes
@@ -12,15 +12,13 @@
 //!    the member marks its own file as leaving, and hands over.
 //! 2. The last member keeps serving for up to 300 ms while another process is joining, and hands
 //!    over to that process if it joins in time.
-//! 3. Otherwise it waits until the earlier leavers are gone, stops, and writes the state into the
-//!    folder as a backup, still holding the lock. If the journal of a dead process has more than
-//!    this one, it saves nothing, and the journals stay. In a fleet, it keeps its journal instead
-//!    of writing a backup.
-//! 4. The next process bootstraps from that file, and removes it before it serves (`startup.rs`). A
-//!    process that was too slow to join finds the file too, and starts over with it.
+//! 3. Otherwise it waits until the earlier leavers are gone, stops, and completes and syncs its
+//!    journal, still holding the lock.
+//! 4. The next process continues from the newest journal (`startup.rs`). A process that was too
+//!    slow to join starts over with it.
 //!
-//! A killed process saves nothing, so the next one replays the newest journal. If the last member
-//! cannot save the state, `Node::unsaved` says why, and the standalone program exits with code 1.
+//! If the last member cannot write its journal, `Node::unsaved` says why, and the standalone program
+//! exits with code 1.
 //!
 //! A member writes its files again every hour, so that cleaners of temporary files leave them
 //! alone, and within seconds if one was removed.
@@ -32,7 +30,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_base::ids::NodeId;
 use quorate_base::time::timeouts;
-use quorate_data::keyspace::Keyspace;
 use quorate_disk::locks::{LockGuard, Place, Share};
 use quorate_net::transport::Secret;
 use tokio::sync::Mutex;
@@ -44,7 +41,7 @@ use super::copies::StoredCopies;
 use super::journal::Journal;
 use crate::node::{LeaveHook, Node};
 
-/// How long the last member waits for joining processes; slower ones load the saved state. PM2
+/// How long the last member waits for joining processes; slower ones load its journal. PM2
 /// kills a process 1.6 s after its signal, and a game may need 0.5 s of that for its rooms.
 const JOINERS_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long the last member waits for members that started leaving earlier.
@@ -145,7 +142,7 @@ impl Registration {
             dir.write_address(node.id(), *address)?;
         }
         if let Some(journal) = journal {
-            journal.refresh(node).await;
+            journal.refresh().await;
         }
         Ok(())
     }
@@ -218,34 +215,18 @@ impl Registration {
         Ok(Stage::Gone)
     }
 
-    /// Leaves a copy of the state on this machine.
-    async fn save(&self, node: &Node) -> std::io::Result<()> {
-        let (Some(journal), dir) = (&self.0.journal, &self.0.dir) else { return Ok(()) };
-        if !node.has_copy() {
-            // The journals of the replicas are all that is left, and they stay.
-            return Ok(());
-        }
-        if is_in_fleet(node) {
-            // Unlike a saved state, a journal records its history and which nodes may have newer
-            // data.
-            journal.close(node).await?;
-            tracing::info!("saved the state for the next process");
-        } else if node.consensus().newer_copy().await.is_some() {
-            tracing::warn!(
-                "the journal of another process has more than this one; the next process begins with it"
-            );
-        } else {
-            let chunks = node.consensus().state_at_stop().await.map_err(std::io::Error::other)?;
-            let size = dir.save(node.consensus().with_state(Keyspace::level), chunks).await?;
-            dir.remove_journals(|_| true).await;
-            tracing::info!(%size, "saved the state for the next process");
-        }
-        Ok(())
+    /// Completes and syncs this node's journal. A light node has none, and those of the replicas
+    /// stay.
+    async fn close_journal(&self, node: &Node, must_keep: bool) -> Result<(), String> {
+        let Some(journal) = &self.0.journal else { return Ok(()) };
+        let closed = journal.close(node, must_keep && node.has_copy()).await;
+        let folder = self.0.dir.path().display();
+        closed.map_err(|error| format!("the state is not saved in {folder}: {error}"))
     }
 }
 
 fn is_in_fleet(node: &Node) -> bool {
-    node.config().cluster.bootstrap_expect != 1
+    node.fleet().machine().is_some()
 }
 
 fn has_light_nodes(node: &Node) -> bool {
@@ -312,21 +293,13 @@ impl LeaveHook for Registration {
             let is_relieved = node.consensus().is_relieved();
             if !matches!(*stage, Stage::Last { .. }) {
                 // The members that stay may all be light, so keep every entry if no replica took over.
-                if let Some(journal) = self
-                    .0
-                    .journal
-                    .as_ref()
-                    .filter(|_| !is_relieved && node.has_copy() && has_light_nodes(node))
-                    && let Err(error) = journal.close(node).await
-                {
-                    node.fleet().set_unsaved(Some(format!("the journal is incomplete: {error}")));
-                }
-                return node.fleet().set_unsaved(node.unsaved().filter(|_| !is_relieved));
+                let must_keep = !is_relieved && has_light_nodes(node);
+                let failure = self.close_journal(node, must_keep).await.err().filter(|_| must_keep);
+                return node
+                    .fleet()
+                    .set_unsaved(failure.or(node.unsaved()).filter(|_| !is_relieved));
             }
-            let folder = self.0.dir.path().display();
-            let failure = self.save(node).await.err();
-            let failure =
-                failure.map(|error| format!("the state is not saved in {folder}: {error}"));
+            let failure = self.close_journal(node, true).await.err();
             failure.iter().for_each(|text| tracing::error!("{text}"));
             node.fleet()
                 .set_unsaved(failure.filter(|_| !(is_relieved && has_other_machines(node))));

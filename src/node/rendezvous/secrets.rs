@@ -6,19 +6,16 @@
 //! a process that knows both secrets.
 
 use std::cmp::Reverse;
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_base::ids::Label;
-use quorate_base::ordered::ColdSort;
 use quorate_base::time::timeouts;
-use quorate_disk::locks::{Folder, LockGuard, Share};
-use quorate_net::transport::Secret;
-use tokio::time::{Instant, sleep};
+use quorate_disk::locks::{Folder, Share};
 
-use super::cluster_dir::ClusterDir;
-use super::state_file::STATE_FILE;
-use super::{Error, JOIN_TIMEOUT};
+use super::Error;
+use super::cluster_dir::{ClusterDir, Scope};
+use super::root::Root;
+use super::seat::{self, Seat};
 use crate::node::Node;
 
 const LINK_PREFIX: &str = "tag.";
@@ -27,7 +24,7 @@ const REWRITE_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL.saturating_mul(5);
 
 impl ClusterDir {
     /// Returns the tags of all secrets that lead to this folder.
-    pub(super) fn tags(&self) -> Vec<String> {
+    pub(crate) fn tags(&self) -> Vec<String> {
         let names = self.names().unwrap_or_default();
         let linked = names.iter().filter_map(|name| name.strip_prefix(LINK_PREFIX));
         self.first_tag().into_iter().chain(linked).map(str::to_owned).collect()
@@ -36,47 +33,34 @@ impl ClusterDir {
     fn first_tag(&self) -> Option<&str> {
         self.path().extension()?.to_str()
     }
-
-    /// Returns whether a saved state or a journal here is younger than `age_max`. Changes no file.
-    pub(super) fn has_recent_state(&self, age_max: Duration) -> bool {
-        self.age(STATE_FILE).is_ok_and(|age| age < age_max) && !self.has_marker()
-            || !self.usable_journals(age_max).is_empty()
-    }
-
-    fn is_in_use(&self) -> bool {
-        self.addresses().is_ok_and(|addresses| !addresses.is_empty())
-    }
 }
 
 /// The folder selected for a fleet's secrets.
 #[derive(Debug)]
 pub(super) struct FleetFolder {
-    pub(super) dir: ClusterDir,
-    /// The tag files that link this process's secrets to `dir`.
+    pub(super) seat: Seat,
+    /// The tag files that link this process's secrets to the folder.
     links: Vec<String>,
-    /// Another folder of the cluster, with a recent state that no process uses.
-    abandoned: Option<ClusterDir>,
+    /// Another folder of the cluster's name, with a state that no process uses.
+    pub(super) abandoned: Option<ClusterDir>,
 }
 
 impl FleetFolder {
-    /// Opens the folder that one of the secrets leads to, or creates one.
+    /// Opens the folder that one of `tags` leads to, or creates one for the first.
     pub(super) async fn open(
-        root: &Path,
+        root: &Root,
         cluster: &Label,
-        secret: &Secret,
+        tags: &[String],
         keep_state: Duration,
     ) -> Result<Self, Error> {
-        let folder = Folder::open(root)?;
-        let tags = secret.tags();
-        let prefix = format!("{cluster}.");
+        let folder = Folder::open(root.path())?;
         // Processes with the two secrets in different orders must not create two folders.
-        let _lock =
-            if tags.len() > 1 { Some(lock_cluster_name(&folder, cluster).await?) } else { None };
-        let mut names = folder.names()?;
-        names.retain(|name| name.starts_with(&prefix) && root.join(name).is_dir());
-        names.cold_sort();
-        let mut others: Vec<_> =
-            names.iter().filter_map(|name| ClusterDir::open(root, name).ok()).collect();
+        let _lock = match tags {
+            [_] => None,
+            _ => Some(seat::lock(&folder, &format!("{cluster}.turn"), Share::Alone).await?),
+        };
+        let mut others = root.cluster_dirs();
+        others.retain(|it| it.scope() == Scope::Fleet && it.cluster().as_ref() == Some(cluster));
         let link = |tag: &String| format!("{LINK_PREFIX}{tag}");
         // Several folders match if a process dropped the old secret too early. All else being
         // equal, the oldest is the fleet's.
@@ -84,39 +68,29 @@ impl FleetFolder {
         let best = matching.max_by_key(|it| {
             let is_linked = tags.iter().any(|tag| it.path().join(link(tag)).exists());
             let created = it.path().metadata().and_then(|it| it.created()).ok();
-            (it.is_in_use(), it.has_recent_state(keep_state), is_linked, Reverse(created))
+            (it.has_processes(), it.has_state(keep_state), is_linked, Reverse(created))
         });
-        let dir = match best {
-            Some(dir) => dir.clone(),
-            None => ClusterDir::open(root, &format!("{prefix}{}", secret.tag()))?,
-        };
-        others.retain(|other| other.path() != dir.path());
+        let name = best.map_or_else(|| format!("{cluster}.{}", tags[0]), |it| it.name().to_owned());
+        let mut seat = Seat::take(root, &name).await?;
+        seat.admit_others();
+        others.retain(|other| other.name() != name);
         for other in &others {
-            tags.iter().try_for_each(|tag| other.remove(&link(tag)))?;
+            tags.iter().try_for_each(|tag| other.folder().remove(&link(tag)))?;
         }
-        let links = tags.iter().filter(|tag| dir.first_tag() != Some(tag)).map(link).collect();
-        let abandoned =
-            others.into_iter().find(|it| it.has_recent_state(keep_state) && !it.is_in_use());
-        let opened = Self { dir, links, abandoned };
-        opened.write_links()?;
-        Ok(opened)
+        let links = tags.iter().filter(|tag| seat.dir.first_tag() != Some(tag)).map(link);
+        let links: Vec<_> = links.collect();
+        write_links(&seat.dir, &links)?;
+        let is_in_use = |name| others.iter().any(|it| it.name() == name && it.has_processes());
+        let abandoned = others.iter().find(|it| it.has_state(keep_state) && !is_in_use(it.name()));
+        Ok(Self { abandoned: abandoned.cloned(), seat, links })
     }
 
-    fn write_links(&self) -> Result<(), Error> {
-        Ok(self.links.iter().try_for_each(|link| Folder::open(self.dir.path())?.write(link, ""))?)
-    }
-
-    /// Reports any state left under another secret, and maintains the links until the node ends.
-    pub(super) fn attach(self, node: &Node) {
-        if let Some(other) = &self.abandoned {
-            let text = format!(
-                "{} has a recent state of this cluster under another secret, which this node does not use. To get it back, stop all processes and start them with both secrets: quorate://NEW,OLD@...",
-                other.path().display()
-            );
-            tracing::error!("{text}");
-            node.fleet().report_incident(text);
-        }
-        if self.links.is_empty() {
+    /// Keeps the seat and maintains the links until the node ends.
+    pub(super) fn keep_for(self, node: &Node) {
+        let Self { seat, links, .. } = self;
+        let dir = seat.dir.clone();
+        seat.keep_for(node);
+        if links.is_empty() {
             return;
         }
         let node = node.clone();
@@ -124,7 +98,7 @@ impl FleetFolder {
             let mut has_ended = false;
             while !has_ended {
                 has_ended = tokio::time::timeout(REWRITE_INTERVAL, node.ends()).await.is_ok();
-                if let Err(error) = self.write_links() {
+                if let Err(error) = write_links(&dir, &links) {
                     tracing::warn!(%error, "the next process may not find the state of this machine");
                 }
             }
@@ -132,13 +106,9 @@ impl FleetFolder {
     }
 }
 
-async fn lock_cluster_name(root: &Folder, cluster: &Label) -> Result<LockGuard, Error> {
-    let started = Instant::now();
-    while started.elapsed() < JOIN_TIMEOUT {
-        if let Some(turn) = root.turn(&format!("{cluster}.turn"), Share::Alone)? {
-            return Ok(turn);
-        }
-        sleep(timeouts::FAST_POLL_INTERVAL).await;
+fn write_links(dir: &ClusterDir, links: &[String]) -> Result<(), Error> {
+    for path in [dir.path(), dir.meeting_path()] {
+        links.iter().try_for_each(|link| Folder::open(path)?.write(link, ""))?;
     }
-    Err(Error::Late { folder: root.path().to_owned(), members: 1, waited: started.elapsed() })
+    Ok(())
 }

@@ -3,28 +3,27 @@
 //!
 //! Invariants: the bootstrapping process holds the folder's lock exclusively until it is visible as
 //! a member; a joining process holds it shared until it is a member, so no second cluster can form
-//! meanwhile; a process that fails to join stops its node before it releases the lock; a saved
-//! state is loaded or removed before any node serves; a start that cannot read a file removes none.
+//! meanwhile; a process that fails to join stops its node before it releases the lock; the newest
+//! journal is loaded before any node serves; a start that cannot read a file removes none.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_base::time::timeouts;
-use quorate_cluster::{ALL_LOST, CopyMode, Record, decide_alone};
+use quorate_cluster::{Backup, CopyMode};
 use quorate_data::keyspace::Limits;
 use quorate_disk::locks::{LockGuard, Place, Share};
 use quorate_net::transport::Secret;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::Error;
-use super::cluster_dir::{ClusterDir, Members};
-use super::copies::StoredCopies;
+use super::cluster_dir::{ClusterDir, Members, Scope};
+use super::copies::{Newest, StoredCopies};
 use super::journal::Journal;
 use super::registration::Registration;
 use crate::node::status::State;
-use crate::node::{Config, Node, StartError, copy_variable};
+use crate::node::{Config, Footing, Node, StartError, copy_variable};
 
 /// How often a joining process checks that its seeds are still alive.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,8 +31,9 @@ const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A function that starts a node from its configuration.
-pub type Starter = dyn Fn(Config) -> BoxFuture<'static, Result<Node, StartError>> + Send + Sync;
+/// A function that starts a node from its configuration, and the state that it begins with.
+pub type Starter =
+    dyn Fn(Config, Option<Backup>) -> BoxFuture<'static, Result<Node, StartError>> + Send + Sync;
 
 pub(super) async fn join_or_bootstrap(
     dir: &ClusterDir,
@@ -45,9 +45,13 @@ pub(super) async fn join_or_bootstrap(
     join_or_bootstrap_with(dir, config, (locks, &start_node), keep_state, join_timeout).await
 }
 
-fn start_node(config: Config) -> BoxFuture<'static, Result<Node, StartError>> {
+fn start_node(
+    config: Config,
+    state: Option<Backup>,
+) -> BoxFuture<'static, Result<Node, StartError>> {
     Box::pin(async {
-        Node::start_on_system(config, None, copy_variable()?.unwrap_or(CopyMode::Auto)).await
+        let footing = Footing { state, ..Footing::new(copy_variable()?.unwrap_or(CopyMode::Auto)) };
+        Node::start_on_system(config, None, footing).await
     })
 }
 
@@ -59,21 +63,32 @@ pub(super) async fn join_or_bootstrap_with(
     keep_state: Duration,
     join_timeout: Duration,
 ) -> Result<Node, Error> {
-    let startup = Startup {
+    let mut startup = Startup {
         dir,
         config,
         keep_state,
         locks,
         starter,
-        needs_secret: !config.can_be_joined(),
+        needs_secret: !config.can_be_joined() && dir.scope() == Scope::Machine,
         started: Instant::now(),
         join_timeout,
     };
+    let mut told_at = Instant::now();
     loop {
         if let Some(node) = startup.attempt().await? {
             return Ok(node);
         }
-        if startup.has_timed_out() {
+        // A large state takes any time to load, and the lock shows that its process is alive.
+        if dir.startup_lock(Share::Together)?.is_none() {
+            startup.started = Instant::now();
+            if told_at.elapsed() >= timeouts::SILENCE_TIMEOUT * 2 {
+                told_at = Instant::now();
+                let folder = dir.path().display();
+                tracing::warn!(
+                    "waiting for another process, which is loading or saving the state in {folder}. If it hangs, end it"
+                );
+            }
+        } else if startup.has_timed_out() {
             return Err(startup.timeout_error()?);
         }
         sleep(timeouts::FAST_POLL_INTERVAL).await;
@@ -83,7 +98,7 @@ pub(super) async fn join_or_bootstrap_with(
 struct Startup<'a> {
     dir: &'a ClusterDir,
     config: &'a Config,
-    /// The maximum age of a saved state. With zero, none is loaded or saved.
+    /// The maximum age of a journal. With zero, none is loaded or saved.
     keep_state: Duration,
     locks: Place,
     starter: &'a Starter,
@@ -121,85 +136,56 @@ impl Startup<'_> {
         if let Some(_startup_lock) = self.dir.startup_lock(Share::Alone)?
             && let Some(_entry_lock) = self.dir.entry_lock()?
             && self.members()?.is_empty()
+            && !self.has_unlisted_writer()
         {
             return self.bootstrap().await.map(Some);
         }
         Ok(None)
     }
 
+    /// Returns `true` if a process that meets in another temporary directory writes a journal here.
+    fn has_unlisted_writer(&self) -> bool {
+        let beside_journals = self.dir.folder().place();
+        let is_alive = |node| beside_journals.is_held(node).unwrap_or(true);
+        self.dir.earlier().is_some() && self.copies().nodes().into_iter().any(is_alive)
+    }
+
     async fn bootstrap(&self) -> Result<Node, Error> {
         let secret = self.needs_secret.then(|| self.dir.secret_or_new()).transpose()?;
-        if let Some(backup) = &self.config.node.restore {
-            return self.bootstrap_from(Some(backup.clone()), secret).await;
+        let mut newest = Newest::default();
+        if self.config.node.restore.is_none() {
+            let limits = Limits { value_max: self.config.cluster.value_max.as_u64() };
+            newest = self.copies().load_newest(limits).await?;
         }
-        let loss = self.recover_from_journals().await?;
-        let node = self.bootstrap_from_saved(secret).await?;
-        if let Some(text) = loss {
-            tracing::error!("{text}");
-            node.fleet().report_incident(text.to_owned());
-        }
-        Ok(node)
-    }
-
-    async fn bootstrap_from_saved(&self, secret: Option<Secret>) -> Result<Node, Error> {
-        let Some(saved) = self.dir.saved_state(self.keep_state)? else {
-            self.dir.remove_journals(|_| true).await;
-            self.dir.remove_downgrade_guard()?;
-            return self.bootstrap_from(None, secret).await;
-        };
-        match self.bootstrap_from(Some(saved.clone()), secret).await {
-            Err(Error::Node(StartError::Restore(error))) => Err(Error::unreadable(&saved, &error)),
-            result => result,
-        }
-    }
-
-    /// Converts the newest journal of killed processes into a saved state, unless one exists.
-    /// Returns a text for the operator if acknowledged writes may be missing.
-    async fn recover_from_journals(&self) -> Result<Option<&'static str>, Error> {
-        if self.dir.saved_state(self.keep_state)?.is_some() {
-            return Ok(None);
-        }
-        let copies = self.copies();
-        let limits = Limits { value_max: self.config.cluster.value_max.as_u64() };
-        // No member is left, so each journal is final even if its process still holds its lock.
-        let copies = copies.assume_all_dead();
-        let records = copies.scan().await;
-        let refusal = |what| Error::Foreign { folder: self.dir.path().to_owned(), what };
-        let Some(copy) = decide_alone(records.clone()).map_err(refusal)? else {
-            return Ok(records.iter().any(Record::has_position).then_some(ALL_LOST));
-        };
-        let state = copies.load(&copy, limits).await?;
-        let saved = self.dir.save(state.level(), state.to_chunks()).await;
-        let size = saved.map_err(|error| self.dir.io_error(error))?;
-        tracing::info!(%size, "the last process did not save the state; beginning with its journal");
-        Ok(copy.possible_loss(&records.iter().collect::<Vec<_>>()))
-    }
-
-    /// Bootstraps a cluster from the file `saved`, or an empty one.
-    async fn bootstrap_from(
-        &self,
-        saved: Option<PathBuf>,
-        secret: Option<Secret>,
-    ) -> Result<Node, Error> {
-        let node = self.start(Vec::new(), saved, secret.as_ref()).await?;
+        let is_continued = newest.state.is_some();
+        let node = self.start(Vec::new(), newest.state, secret.as_ref()).await?;
         let result = tokio::select! {
             () = node.ready() => {
-                // Remove the journals only now, so that they survive a failure to load the saved
-                // state.
-                self.dir.remove_journals(|_| true).await;
                 let journal = self.journal(&node);
-                if let Some(journal) = &journal {
-                    // Write the journal before `register` removes the saved state.
-                    journal.update(&node).await;
-                }
+                self.replace_journals(&node, journal.as_deref(), is_continued).await;
                 self.register(&node, secret, journal)
             }
             why = node.stopped() => Err(Error::Stopped(why)),
         };
         if result.is_err() {
             abandon(&node).await;
+        } else if let Some(text) = newest.loss {
+            tracing::error!("{text}");
+            node.fleet().report_incident(text.to_owned());
         }
         result.map(|()| node)
+    }
+
+    /// Writes the first journal of a new cluster, and only then removes the earlier ones.
+    async fn replace_journals(&self, node: &Node, journal: Option<&Journal>, is_continued: bool) {
+        let Some(journal) = journal else { return self.dir.remove_state().await };
+        journal.update(node).await;
+        if !is_continued && !node.consensus().is_journal_behind() {
+            // They have expired, or a backup has replaced them.
+            self.dir.remove_saved_state();
+            self.dir.remove_journals(|it| it.node != node.id()).await;
+        }
+        journal.clean_up(node).await;
     }
 
     async fn join(&self, members: &Members) -> Result<Option<Node>, Error> {
@@ -229,13 +215,10 @@ impl Startup<'_> {
     }
 
     /// Registers a joined node. Returns `false` if the last member has exited meanwhile, since its
-    /// saved state or journal may have acknowledged writes that this node lacks.
+    /// journal may have acknowledged writes that this node lacks.
     async fn complete_join(&self, node: &Node, secret: Option<Secret>) -> Result<bool, Error> {
         let _entry_lock = self.entry_lock().await?;
-        if self.members()?.is_empty()
-            && (self.dir.saved_state(self.keep_state)?.is_some()
-                || !self.dir.usable_journals(self.keep_state).is_empty())
-        {
+        if self.members()?.is_empty() && self.dir.has_state(self.keep_state) {
             tracing::info!(node = %node.id(), "the last process ended while this one joined; beginning with the state that it left");
             return Ok(false);
         }
@@ -244,11 +227,12 @@ impl Startup<'_> {
     }
 
     async fn entry_lock(&self) -> Result<LockGuard, Error> {
+        let started = Instant::now();
         loop {
             if let Some(entry_lock) = self.dir.entry_lock()? {
                 return Ok(entry_lock);
             }
-            if self.has_timed_out() {
+            if started.elapsed() > self.join_timeout {
                 return Err(self.timeout_error()?);
             }
             sleep(timeouts::FAST_POLL_INTERVAL).await;
@@ -258,14 +242,18 @@ impl Startup<'_> {
     async fn start(
         &self,
         seeds: Vec<String>,
-        saved: Option<PathBuf>,
+        state: Option<Backup>,
         secret: Option<&Secret>,
     ) -> Result<Node, Error> {
         let mut config = self.config.clone();
         config.node.seeds = seeds;
-        config.node.restore = saved;
         config.cluster.secret = secret.cloned().or(config.cluster.secret);
-        Ok((self.starter)(config).await?)
+        let node = (self.starter)(config, state).await?;
+        if let Err(error) = self.dir.show_alive(&self.locks, &node) {
+            abandon(&node).await;
+            return Err(error);
+        }
+        Ok(node)
     }
 
     /// Returns once all `seeds` have died, or with an error once the join times out.
@@ -275,11 +263,13 @@ impl Startup<'_> {
         let mut dead_since = None;
         loop {
             ticks.tick().await;
-            if self.has_timed_out() {
+            let has_state = node.node_status().state != State::Joining;
+            // Once a member has let this node in, a large state takes any time to arrive.
+            let is_fetching = node.consensus().fetched_formation().is_some();
+            if !has_state && !is_fetching && self.has_timed_out() {
                 return Err(self.timeout_error()?);
             }
             let members = self.members()?;
-            let has_state = node.node_status().state != State::Joining;
             // Newer members are in the same cluster, since no process can bootstrap during a join.
             if members.keys().any(|member| has_state || seeds.contains_key(member)) {
                 dead_since = None;
@@ -309,13 +299,7 @@ impl Startup<'_> {
         journal: Option<Arc<Journal>>,
     ) -> Result<(), Error> {
         Registration::register(&self.copies(), node, secret, journal.clone())?;
-        self.dir.remove_saved_state()?;
-        let Some(journal) = journal else { return Ok(()) };
-        journal.spawn(node.clone());
-        // Write the marker in place of the saved state. As with the journal, failure is not fatal.
-        if let Err(error) = self.dir.prevent_downgrade(node.level()) {
-            tracing::warn!(%error, "cannot keep quorate 0.2.0 from starting here without the state");
-        }
+        journal.into_iter().for_each(|journal| journal.spawn(node.clone()));
         Ok(())
     }
 }

@@ -15,8 +15,8 @@
 //! - An observer prefers to follow a voter in its region. In a region without one, the observer
 //!   with the lowest id follows a voter, and relays the log to the others (`src/raft/observers`).
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -75,19 +75,27 @@ pub struct Peers {
     /// The [`NodeTraits::machine`] of nodes outside gossip.
     claimed_machines: Mutex<OrdMap<NodeId, u64>>,
     fleet_size: AtomicUsize,
+    /// Whether a member has a data folder and can take a vote.
+    has_data_folders: AtomicBool,
     paths: Mutex<OrdMap<NodeId, PeerPath>>,
 }
 
 impl Peers {
-    /// Updates the traits from gossip. Keeps those of `needed` nodes, as gossip drops dead ones.
+    /// Updates the traits from gossip. Keeps those of members, as gossip drops dead ones.
     pub fn update_traits(
         &self,
         gossiped: OrdMap<NodeId, NodeTraits>,
-        needed: impl Fn(NodeId) -> bool,
+        is_member: impl Fn(NodeId) -> bool,
+        voters: &BTreeSet<NodeId>,
     ) {
         let mut traits = self.traits.lock();
-        traits.retain(|node, _| needed(*node));
+        traits.retain(|node, _| is_member(*node));
         traits.extend(gossiped);
+        let has_data_folders = traits.iter().any(|(node, it)| {
+            let can_vote = is_member(*node) && !it.is_starting || voters.contains(node);
+            it.is_durable && it.may_vote && can_vote
+        });
+        self.has_data_folders.store(has_data_folders, Ordering::Relaxed);
     }
 
     pub fn traits(&self, node: NodeId) -> Option<NodeTraits> {
@@ -121,8 +129,11 @@ impl Peers {
         self.fleet_size.store(size, Ordering::Relaxed);
     }
 
+    /// Returns `true` if `node` may get a vote. While any member has a data folder, only such
+    /// nodes may, so that each acknowledged write is on disk.
     pub fn may_vote(&self, node: NodeId) -> bool {
-        self.traits(node).is_none_or(|traits| traits.may_vote)
+        let needs_disk = self.has_data_folders.load(Ordering::Relaxed);
+        self.traits(node).map_or(!needs_disk, |it| it.may_vote && (it.is_durable || !needs_disk))
     }
 
     pub fn sample(&self, links: Vec<(NodeId, RoundTrips)>) {

@@ -100,6 +100,10 @@ pub struct Record {
     pub position: Position,
     #[serde(default, skip_serializing_if = "Completeness::is_complete")]
     pub completeness: Completeness,
+    /// Whether the node has stopped in order, and its journal has its whole log. Any other journal
+    /// has only the applied entries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_closed: bool,
 }
 
 impl Record {
@@ -111,6 +115,7 @@ impl Record {
             history,
             position: at,
             completeness: Completeness::Complete,
+            is_closed: false,
         }
     }
 
@@ -173,10 +178,10 @@ impl Record {
             None
         } else if records.iter().any(is_behind) {
             Some(
-                "the cluster continues from an incomplete copy, and may have lost later writes: a voter ended before it could write its journal. Check the free space in its temporary folder",
+                "the cluster continues from an incomplete copy, and may have lost later writes: a voter ended before it could write its journal. Check the free space in its state folder",
             )
         } else {
-            (self.completeness == Completeness::Unsynced).then_some("the cluster continues from a journal that was not synced when its machine went down, and may have lost later writes")
+            (self.completeness == Completeness::Unsynced).then_some("the cluster continues from a journal that was not synced when its machine went down, and may have lost later writes, of a second at most")
         }
     }
 

@@ -25,6 +25,9 @@ pub trait Recorder: fmt::Debug + Send + Sync {
     /// Records which nodes this one has allowed to start a formation.
     fn record_promises(&self, promises: &[Record]);
 
+    /// Waits until all that was recorded would survive a power cut, or the disk has refused it.
+    fn sync(&self) -> BoxFuture<'_, ()>;
+
     /// Closes the open files, and leaves them as they are. Nothing is recorded afterwards.
     fn close_files(&self);
 

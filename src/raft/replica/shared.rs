@@ -215,6 +215,9 @@ impl Replica {
         voters: BTreeSet<NodeId>,
         planned_on: Option<LogId>,
     ) -> Result<(), String> {
+        // This node's record names the new voters as learners. If a power cut took that record
+        // back, its machine could restart the cluster without asking them.
+        self.state.sync_records().await;
         let raft = self.raft();
         let current = self.membership();
         let configs = current.get_joint_config().last().cloned().into_iter().chain([voters]);

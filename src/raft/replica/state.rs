@@ -256,6 +256,13 @@ impl State {
         }
     }
 
+    /// See [`Recorder::sync`].
+    pub async fn sync_records(&self) {
+        if let Some(recorder) = self.recorder.get() {
+            recorder.sync().await;
+        }
+    }
+
     /// Swaps the keyspace and calls the recorder under one lock. Returns the old keyspace.
     pub(super) fn replace(&self, mut new: Keyspace, note: impl FnOnce(&dyn Recorder)) -> Keyspace {
         let mut locked = self.keyspace.write();

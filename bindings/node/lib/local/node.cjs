@@ -25,6 +25,7 @@ const OPTIONS = {
   keepStateMs: (value, { alone }) => Number.isSafeInteger(value) && value >= 0 && !alone,
   hangTimeoutMs: (value) => Number.isSafeInteger(value) && value >= 0,
   alone: (value) => typeof value === "boolean",
+  oneMachine: (value) => typeof value === "boolean",
   isolateTests: (value) => typeof value === "boolean",
 };
 

@@ -1,14 +1,14 @@
 // Detects whether this process is part of a test run or is being debugged, and which project it belongs to.
 // `src/options.rs` uses this to choose the cluster.
-// Invariant: `NODE_ENV` is never used to detect tests, because staging servers set it too.
+// Invariant: `NODE_ENV` alone never shows a test, because staging servers set it too.
 "use strict";
 
 const { randomBytes } = require("node:crypto");
-const { existsSync, realpathSync, rmSync } = require("node:fs");
+const { existsSync, readFileSync, realpathSync, rmSync } = require("node:fs");
 const { dirname, join } = require("node:path");
 const { runInThisContext } = require("node:vm");
 const { isMainThread } = require("node:worker_threads");
-const { runsTests } = require("../internals/node/test-runner.cjs");
+const { hasTestRunner, runsTests } = require("../internals/node/test-runner.cjs");
 const { entriesOf, namesFromEnvFiles } = require("./variables.cjs");
 const { warn } = require("../warnings.cjs");
 
@@ -47,19 +47,46 @@ function testRun() {
   }
   // This process may have been spawned by a test that never loaded this package, and so set no id. Derive one from the
   // test worker, so that the servers of that test still find each other.
-  const worker = env.JEST_WORKER_ID ?? env.VITEST_POOL_ID ?? env.NODE_TEST_WORKER_ID;
-  const isStartedByTest = worker || env.NODE_TEST_CONTEXT || /^test(:|$)/.test(env.npm_lifecycle_event ?? "");
-  return isStartedByTest ? `worker-${worker ?? 0}` : undefined;
+  const worker = testWorker();
+  return worker || /^test(:|$)/.test(env.npm_lifecycle_event ?? "") ? `worker-${worker ?? 0}` : undefined;
+}
+
+/** Returns the id of the test runner's worker that has spawned this process. */
+function testWorker() {
+  const { JEST_WORKER_ID, NODE_ENV, NODE_TEST_CONTEXT, NODE_TEST_WORKER_ID, VITEST_POOL_ID } = process.env;
+  // The thread pool jest-worker sets that variable in any program, but only Jest sets `NODE_ENV` with it.
+  const ofJest = NODE_ENV === "test" ? JEST_WORKER_ID : undefined;
+  return ofJest ?? VITEST_POOL_ID ?? NODE_TEST_WORKER_ID ?? (NODE_TEST_CONTEXT && "0");
+}
+
+/** Returns whether only a convention, such as the name of a script, suggests the run of tests. */
+function isTestGuessed() {
+  const isGiven = process.env[VARIABLE] && process.env[VARIABLE] !== globals[OWN_RUN];
+  return !isGiven && !hasTestRunner() && !testWorker();
 }
 
 /** The nearest folder with a `package.json` above the main script, outside `node_modules`. */
-function project() {
+function projectFolder() {
   const script = process.argv[1] && existsSync(process.argv[1]) ? realpathSync(process.argv[1]) : undefined;
   const start = script && !script.includes("node_modules") ? dirname(script) : process.cwd();
   for (let folder = start; folder !== dirname(folder); folder = dirname(folder)) {
     if (existsSync(join(folder, "package.json"))) return folder;
   }
   return start;
+}
+
+/** Returns the name and the folder of this process' package, as far as they can be read. */
+function project() {
+  /** @type {{ name?: string, folder?: string }} */
+  const found = {};
+  try {
+    found.folder = projectFolder();
+    const { name } = JSON.parse(readFileSync(join(found.folder, "package.json"), "utf8").trim());
+    if (typeof name === "string") found.name = name;
+  } catch {
+    // A script needs no package, and the working directory may have been deleted.
+  }
+  return found;
 }
 
 /** Returns whether a developer may stop this process at a breakpoint. */
@@ -92,21 +119,16 @@ function variablesOfTest(folder) {
 /**
  * Collects what the addon needs to know about this process to choose and configure its cluster.
  *
- * @param {{ cluster?: unknown, isolateTests?: unknown, alone?: unknown }} options the node's options
+ * @param {{ isolateTests?: unknown, alone?: unknown }} options the node's options
  */
-function context({ cluster, isolateTests, alone }) {
-  let folder;
-  try {
-    // Skip the detection if the default cluster name is given explicitly: such a project intends to share the cluster.
-    if (cluster !== "quorate") folder = project();
-  } catch {
-    // The working directory was deleted. That is harmless, because `folder` is needed only for a warning.
-  }
+function context({ isolateTests, alone }) {
+  const own = project();
   const run = testRun();
-  const env = run && isolateTests === undefined && !alone ? variablesOfTest(folder) : process.env;
+  const env = run && isolateTests === undefined && !alone ? variablesOfTest(own.folder) : process.env;
   return {
     testRun: run,
-    project: folder,
+    isTestGuessed: Boolean(run) && isTestGuessed(),
+    project: own,
     isWorker: !isMainThread,
     isDebugged: isDebugged(),
     variables: entriesOf(env),

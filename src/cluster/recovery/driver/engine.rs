@@ -366,12 +366,6 @@ impl Recovery {
         Ok(())
     }
 
-    /// Applies what is left of the log when the engine has stopped for good.
-    pub(crate) async fn drain_log(&self) -> Result<(), Error> {
-        self.replica.engines.gate.lock().close();
-        self.apply_rest().await
-    }
-
     /// Applies all of the log that is not applied yet, committed or not.
     ///
     /// A dead leader may have committed and acknowledged entries without telling this node.

@@ -6,10 +6,9 @@
 //! Invariant: the node keeps reporting those members, so that `decision` waits for them.
 //!
 //! Until the snapshot arrives, the node also keeps its former state. If it is cut off meanwhile, it
-//! waits for those members and for the holders of its former state, as a member would, and
-//! `keep_state` does not end that wait. If they are proven dead and have left no copy, the former
-//! state continues on a new branch. That state ends with the last entry that the node had applied,
-//! so the node reports that later writes may be lost.
+//! waits for those members and for the holders of its former state, as a member would. If they are
+//! proven dead and have left no copy, the former state continues on a new branch. That state ends
+//! with the last entry that the node had applied, so the node reports that later writes may be lost.
 //!
 //! A member that has left without a record cannot be proven dead, so a wait for it needs
 //! `quorate recover`. The list of members is only in memory, and after a restart the rules for a

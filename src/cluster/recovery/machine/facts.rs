@@ -180,8 +180,9 @@ pub struct DiscoveryState {
     pub stored: OrdMap<NodeId, u64>,
     /// Whether any node, this one included, has gossiped a record of a cluster.
     pub has_seen_record: bool,
-    pub keep_state: Duration,
-    /// How long earlier processes of this machine have waited.
-    pub waited: Duration,
+    /// Whether the processes of this machine keep journals.
+    pub keeps_journals: bool,
     pub may_bootstrap: bool,
+    /// Whether the node would begin an empty cluster if all seeds had answered.
+    pub awaits_seeds: bool,
 }

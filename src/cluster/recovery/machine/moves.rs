@@ -15,7 +15,7 @@
 //! 1. A later formation of the same branch *replaces* an earlier one, and so does a backup that was
 //!    restored after the other cluster began. The replaced state is obsolete, and is not merged.
 //! 2. A *pinned* cluster, which is usually one with a data folder, does not yield. The exception is
-//!    a lineage that began empty less than `keep_state` ago. It still yields to an earlier lineage,
+//!    a lineage that began empty less than ten minutes ago. It still yields to an earlier lineage,
 //!    because it may have begun only because the machines with the state were down.
 //! 3. A *provisional* cluster, which began empty while a seed was silent, yields to another lineage
 //!    that is not provisional. Its nodes stop being ready as soon as they know of that lineage.
@@ -305,7 +305,7 @@ impl Machine {
         if facts.store.address.is_some() {
             return SKIPPED_EPOCHS / 100;
         }
-        if self.discovery.keep_state.is_zero() { 0 } else { SKIPPED_EPOCHS }
+        if self.discovery.keeps_journals { SKIPPED_EPOCHS } else { 0 }
     }
 
     /// Returns `true` if an operator must decide what happens to this node's data folder.

@@ -1,6 +1,8 @@
 //! Defines a node's reply to a recovery's probe: the cluster that it is in, the copies of the state
 //! on its machine, and the nodes that it can prove dead.
 
+use std::time::Duration;
+
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_data::command::entry::Ticket;
 use quorate_raft::replica::history::{Fork, History, Origin};
@@ -10,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::Machine;
 use super::destination::Destination;
 use super::facts::{Arrival, Facts};
+
+const NEW_CLUSTER_AGE: Duration = Duration::from_secs(600);
 
 /// A node's reply to a probe. Sent as JSON, so later releases can add fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -55,12 +59,11 @@ pub struct Report {
     /// Whether the node would keep a journal, and has applied entries that are in none.
     #[serde(default)]
     pub(crate) is_journal_behind: bool,
-    /// Whether the node's cluster began empty less than `keep_state` ago, so that copies of an
-    /// earlier cluster may still turn up.
+    /// Whether the node's cluster began empty less than [`NEW_CLUSTER_AGE`] ago, and so has less
+    /// to lose than an earlier cluster that turns up.
     #[serde(default)]
     pub(crate) is_new: bool,
-    /// Whether the node's release knows that a cluster with `is_new` yields to an earlier one
-    /// despite `is_pinned`.
+    /// Always set. Release 0.8.0 lets no pinned cluster yield to a node that omits it.
     #[serde(default)]
     pub(crate) knows_new_clusters: bool,
     /// The node's ticket, if it has a store and can read it.
@@ -116,7 +119,7 @@ impl Machine {
             fork: history.forks.last().copied(),
             history: Some(history.clone()),
             may_bootstrap: self.discovery.may_bootstrap,
-            is_new: began_empty && u128::from(age) < self.discovery.keep_state.as_millis(),
+            is_new: began_empty && u128::from(age) < NEW_CLUSTER_AGE.as_millis(),
             knows_new_clusters: true,
             arrivals: if facts.has_leader() {
                 Vec::new()

@@ -211,7 +211,6 @@ impl Machine {
             silent_seeds: self.discovery.silent_seeds.clone(),
             dns: self.discovery.dns.clone(),
             late,
-            is_expired: waited.saturating_add(self.discovery.waited) >= self.discovery.keep_state,
             is_forced: may_force && self.policy.continue_after.is_some_and(|it| silence >= it),
         }
     }
@@ -227,7 +226,6 @@ impl Machine {
                     && self.governs(context.facts, &store_read, &view)
                 {
                     view.is_forced = false;
-                    view.is_expired = false;
                 }
                 match self.rule(context.facts, &store_read, &view) {
                     Ruling::Usual(verdict) => verdict,

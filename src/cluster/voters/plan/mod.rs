@@ -27,6 +27,9 @@
 //! number of them, except that two nodes both vote. `choice.rs` computes the set, and also splits
 //! the votes evenly between two machines or two deployments if either may have to continue alone.
 //!
+//! While any member has a data folder, only such nodes vote. A failed one therefore has no spare
+//! without a disk, and the cluster halts while all of them are stopped.
+//!
 //! A node whose game is still starting may well fail to start, so it gets a vote only as a last
 //! resort.
 //!

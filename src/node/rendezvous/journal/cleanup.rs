@@ -19,8 +19,7 @@ impl Journal {
     pub(super) fn closed_journals(&self) -> Vec<JournalName> {
         let journals = self.dir.journals();
         let inner = self.inner.lock();
-        let is_open =
-            |name| inner.writers.iter().chain(&inner.adopted).any(|it| it.name().is_same(name));
+        let is_open = |name| inner.writers.iter().chain(&inner.adopted).any(|it| it.name() == name);
         journals.into_iter().filter(|name| name.node == self.node && !is_open(*name)).collect()
     }
 
@@ -34,23 +33,26 @@ impl Journal {
     }
 
     /// Removes superseded copies: those of dead processes, and this node's unneeded ones.
-    pub(super) async fn clean_up(&self, node: &Node) {
-        if !node.has_copy() {
-            // A light node cannot replace what it removes. So it waits until the present holders have
-            // had time to write their journals, and meanwhile keeps the old ones from expiring.
-            let is_stable =
-                self.inner.lock().changed_at.is_some_and(|at| at.elapsed() >= HAND_OVER_GRACE);
-            if !node.consensus().has_leader() {
-                self.copies.refresh();
-            }
-            if !is_stable {
-                return;
-            }
+    pub(in crate::node::rendezvous) async fn clean_up(&self, node: &Node) {
+        self.remove_superseded(node).await;
+        if self.dir.earlier().is_some()
+            && let Err(error) = self.dir.note_takeover()
+        {
+            tracing::warn!(%error, "cannot record the takeover of the temporary folder");
+        }
+    }
+
+    async fn remove_superseded(&self, node: &Node) {
+        // A light node cannot replace what it removes. So it waits until the present holders have
+        // had time to write their journals.
+        let changed_at = self.inner.lock().changed_at;
+        if !node.has_copy() && changed_at.is_none_or(|at| at.elapsed() < HAND_OVER_GRACE) {
+            return;
         }
         let consensus = node.consensus();
         let mut dead = self.copies.nodes();
         dead.retain(|it| self.copies.is_dead(*it));
-        let has_saved = matches!(self.dir.saved_state(Duration::MAX), Ok(Some(_)));
+        let has_saved = self.dir.saved_state(Duration::MAX).is_some();
         let has_journal = !self.inner.lock().writers.is_empty();
         let is_unneeded = has_journal && !self.is_needed(node);
         if dead.is_empty() && !has_saved && !is_unneeded && self.closed_journals().is_empty() {
@@ -73,15 +75,18 @@ impl Journal {
         let _guard = self.io_lock.lock().await;
         let is_needed = self.is_needed(node);
         let is_kept = if is_needed { self.inner.lock().is_complete() } else { is_kept_elsewhere };
-        if !is_kept || consensus.is_merging() || consensus.formation() != formation {
+        // The writes that the removed journals have synced must be on disk in this one.
+        if !is_kept
+            || self.sync_files(None).await.is_err()
+            || consensus.is_merging()
+            || consensus.formation() != formation
+        {
             return;
         }
         if !is_needed {
             self.inner.lock().writers.clear();
         }
-        if has_saved && let Err(error) = self.dir.remove_saved_state() {
-            tracing::warn!(%error, "cannot remove the saved state");
-        }
+        self.dir.remove_saved_state();
         let closed = self.closed_journals();
         self.dir.remove_journals(|name| dead.contains(&name.node) || closed.contains(&name)).await;
     }

@@ -1,10 +1,11 @@
-//! Lets a cluster that keeps its data in memory survive the crash of all its processes. A node
+//! Lets a cluster that keeps its data in memory survive the end of all its processes. A node
 //! appends each write to a *journal* in the machine's shared folder: a base snapshot plus the later
 //! log entries.
 //!
-//! Entries are not synced, so they survive a crash but not a power cut. Invariants: a copy is
-//! removed only when a newer journal is complete, here or on most voters; before a caller hears of
-//! an entry, a journal has it, or the node's mark (`journal_mark.rs`) says that none has.
+//! An entry survives a crash at once, and a power cut within a second (`sync.rs`). Invariants: a
+//! copy is removed only when a newer journal is complete and on disk, here or on most voters; before
+//! a caller hears of an entry, a journal has it, or the node's mark (`journal_mark.rs`) says that
+//! none has.
 //!
 //! Voters keep a journal even if they could save the state at shutdown, because a process manager
 //! may kill them without warning. The price is an unsynced write for each entry, which a stalled
@@ -17,17 +18,16 @@
 //!
 //! | reader | when |
 //! |---|---|
-//! | the first process of a cluster of one machine | there is no saved state |
+//! | the first process of a cluster of one machine | always |
 //! | a node of a fleet | it has no leader, or the journal is of another history |
 //! | a survivor, before it restarts the cluster | the dead were a majority, or one of them had taken over from the other of two voters, or an operator runs `quorate recover` |
-//! | the last process of a cluster of one machine | always, because a journal may have more than this process |
 //!
 //! # Disk space
 //!
-//! A base can have up to 1 GiB. A journal grows to twice the size of its base, or to the base plus
-//! 16 MiB if that is more, and is then *rotated*: the node begins a new journal with a fresh base.
-//! A rotation needs space for one more copy of the state. If a cleaner of temporary files removes
-//! the journal of a running process, a new one is begun within seconds.
+//! A journal grows to twice the size of its base, or to the base plus 16 MiB if that is more, and is
+//! then *rotated*: the node begins a new journal with a fresh base. Where space is short, it is
+//! rotated earlier. A rotation needs space for one more copy of the state. If somebody removes the
+//! journal of a running process, a new one is begun within seconds.
 //!
 //! A process that cannot write its journal, as on a full disk, reports that and keeps serving. It
 //! buffers up to 64 MiB of entries in memory, and appends them as soon as there is space. If the
@@ -36,34 +36,37 @@
 //! reports that writes may have been lost.
 
 mod cleanup;
+mod sync;
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
-use bytesize::ByteSize;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_base::ids::NodeId;
-use quorate_base::task;
 use quorate_base::time::timeouts;
 use quorate_cluster::{Backup, History, Kind, Position, Record, Recorder};
+use quorate_data::command::Entry;
 use quorate_data::command::settings::Setting;
-use quorate_data::command::{Entry, Level};
 use quorate_data::keyspace::{Keyspace, Limits};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
-use super::cluster_dir::ClusterDir;
+use self::sync::OnDisk;
+use super::cluster_dir::{ClusterDir, touch};
 use super::copies::StoredCopies;
-use super::downgrade_guard::ignore_kind;
 use super::journal_files::{JournalName, JournalWriter, RECORDS_SUFFIX};
 use super::journal_mark::{Mark, MarkFile};
-use super::state_file::SIZE_MAX;
 use crate::node::Node;
 
-/// A journal is rotated once its entries exceed both this size and that of its base.
-const ROTATE_SIZE: ByteSize = ByteSize::mib(16);
+/// Given the space, a journal is rotated once its entries exceed this size and that of its base.
+const ROTATE_BYTES: u64 = 16 * 1024 * 1024;
+/// However short the space is, a journal is not rotated below this size.
+const ROTATE_BYTES_MIN: u64 = 64 * 1024;
+/// The entries of one journal take at most this fraction of the free space, because up to five
+/// voters and other programs share it.
+const SPACE_DIVISOR: u64 = 8;
 /// How often a process touches its journal and removes those of dead processes.
 const CLEANUP_INTERVAL: Duration = timeouts::UPKEEP_INTERVAL.saturating_mul(5);
 /// After a failed rotation, the pause is this many times as long as the attempt was. Otherwise a
@@ -87,6 +90,12 @@ pub(super) struct Journal {
     io_lock: tokio::sync::Mutex<()>,
     /// Wakes the task that rotates the journal.
     changed: Notify,
+    /// Held during a sync, so that a caller who finds nothing to sync has waited for it.
+    sync_lock: tokio::sync::Mutex<()>,
+    /// Wakes the task that syncs the files.
+    written: Notify,
+    /// The id of this machine's boot.
+    boot: Option<String>,
     /// The copies already passed to the node for merging.
     offered: tokio::sync::Mutex<Vec<Record>>,
 }
@@ -108,8 +117,14 @@ struct Inner {
     changed_at: Option<Instant>,
     promises: Vec<Record>,
     applied: u64,
+    base_bytes: u64,
     /// The size of the entries at which the journal is rotated.
     bytes_max: u64,
+    /// Whether a file has changed since the last sync began.
+    is_unsynced: bool,
+    synced: OnDisk,
+    /// Why the last sync failed, if it did.
+    sync_failure: Option<io::Error>,
     /// Whether `record` or `promises` have changed since they were written.
     is_position_due: bool,
     mark: MarkFile,
@@ -138,7 +153,17 @@ impl Inner {
     }
 
     fn error(&self) -> Option<&io::Error> {
-        self.failure.as_ref().or(self.pause.as_ref().map(|pause| &pause.error))
+        let failure = self.failure.as_ref().or(self.sync_failure.as_ref());
+        failure.or(self.pause.as_ref().map(|pause| &pause.error))
+    }
+
+    /// Sets the size at which the journal is rotated, given the `free` bytes of its disk.
+    fn fit_to(&mut self, free: Option<u64>) {
+        let base = self.base_bytes;
+        let written = self.writers.last().map_or(0, JournalWriter::bytes);
+        let room = free.map_or(u64::MAX, |it| it.saturating_add(written).saturating_sub(base));
+        let share = (room.max(base) / SPACE_DIVISOR).max(ROTATE_BYTES_MIN);
+        self.bytes_max = base.max(ROTATE_BYTES).min(share);
     }
 }
 
@@ -146,12 +171,6 @@ impl Recorder for Journal {
     fn record_entry(&self, index: u64, entry: &Entry) {
         let mut inner = self.inner.lock();
         inner.applied = index;
-        let level = entry.raises_to().filter(|_| !self.is_durable);
-        if let Some(Err(error)) = level.map(|level| self.raise_level(&mut inner, level)) {
-            tracing::warn!(%error, "cannot rename the journal for a new feature level; beginning another");
-            inner.writers.clear();
-            self.changed.notify_one();
-        }
         inner.writers.iter_mut().for_each(|writer| writer.push_entry(index, entry));
         self.flush(&mut inner);
         if inner.is_full() && inner.pause.is_none() {
@@ -188,6 +207,11 @@ impl Recorder for Journal {
         promises.clone_into(&mut inner.promises);
         inner.is_position_due = true;
         self.flush(&mut inner);
+    }
+
+    fn sync(&self) -> BoxFuture<'_, ()> {
+        // The failure becomes one of the node's problems.
+        Box::pin(async move { drop(self.sync_files(None).await) })
     }
 
     fn close_files(&self) {
@@ -228,11 +252,13 @@ impl Recorder for Journal {
             let _guard = self.io_lock.lock().await;
             let state = Backup::new(copy.position.index, keyspace);
             let write = async {
-                let mut writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
-                let size = self.dir.write_state(writer.name().base(), state.to_chunks()).await?;
+                let mut writer = self.create_writer(&mut self.inner.lock(), copy)?;
+                self.sync_files(Some(&writer)).await?;
+                let size = self.dir.write_base(writer.name(), state.to_chunks()).await?;
                 writer.has_base = true;
                 let mut inner = self.inner.lock();
-                (inner.bytes_max, inner.adopted) = (size.max(ROTATE_SIZE).as_u64(), Some(writer));
+                (inner.base_bytes, inner.adopted) = (size, Some(writer));
+                inner.fit_to(self.dir.free_bytes());
                 io::Result::Ok(())
             };
             if !self.is_durable
@@ -250,6 +276,7 @@ impl Journal {
     pub(super) fn new(copies: StoredCopies, node: &Node) -> Arc<Self> {
         let journal = Arc::new(Self {
             dir: copies.dir.clone(),
+            boot: copies.locks.boot_id(),
             copies,
             node: node.id(),
             is_durable: node.consensus().is_durable(),
@@ -257,9 +284,12 @@ impl Journal {
             inner: Mutex::default(),
             io_lock: tokio::sync::Mutex::default(),
             changed: Notify::new(),
+            sync_lock: tokio::sync::Mutex::default(),
+            written: Notify::new(),
             offered: tokio::sync::Mutex::default(),
         });
         node.consensus().set_recorder(&(Arc::clone(&journal) as Arc<dyn Recorder>));
+        node.spawn("journal sync", Arc::clone(&journal).sync_regularly(node.life().clone()));
         journal
     }
 
@@ -293,7 +323,7 @@ impl Journal {
         loop {
             self.clean_up(node).await;
             ticks.tick().await;
-            self.refresh(node).await;
+            self.refresh().await;
         }
     }
 
@@ -345,10 +375,10 @@ impl Journal {
         })
     }
 
-    /// Returns `true` if a base will probably fit on the disk, and below the limit for its size.
+    /// Returns `true` if a base will probably fit on the disk.
     fn has_room(&self, node: &Node) -> bool {
         let size = node.consensus().with_state(|state| state.usage().used);
-        size <= SIZE_MAX.as_u64() && self.dir.free_bytes().is_none_or(|free| size <= free)
+        self.dir.free_bytes().is_none_or(|free| size <= free)
     }
 
     /// Removes what a failed rotation has left. The old journal keeps running.
@@ -356,60 +386,55 @@ impl Journal {
         self.inner.lock().writers.retain(|writer| writer.has_base);
         let complete = self.dir.usable_journals(Duration::MAX);
         let closed = self.closed_journals();
-        let is_broken =
-            |name| closed.contains(&name) && !complete.iter().any(|it| it.is_same(name));
+        let is_broken = |name| closed.contains(&name) && !complete.contains(&name);
         self.dir.remove_journals(is_broken).await;
     }
 
-    /// Completes and syncs the journal of a node that has stopped, so that its machine keeps a
-    /// copy.
-    pub(super) async fn close(&self, node: &Node) -> io::Result<()> {
-        self.refresh(node).await;
+    /// Completes and syncs the journal of a node that has stopped. If it has none, it writes one
+    /// only if its machine `must_keep` a copy.
+    pub(super) async fn close(&self, node: &Node, must_keep: bool) -> io::Result<()> {
+        // This also drops the journal of a rotation that the stop has interrupted.
+        self.refresh().await;
         let _guard = self.io_lock.lock().await;
-        if self.inner.lock().writers.is_empty() {
+        if must_keep && !self.inner.lock().is_complete() {
             self.rotate(node).await?;
         }
-        node.consensus().record_unapplied();
-        let closed = Inner { is_closed: true, ..Inner::default() };
-        let Inner { mut writers, mut mark, failure, .. } =
-            std::mem::replace(&mut *self.inner.lock(), closed);
-        failure.map_or(Ok(()), Err)?;
-        writers.retain(JournalWriter::is_complete);
-        let dir = self.dir.clone();
-        let node = self.node;
-        let sync = move || {
-            writers.iter().try_for_each(|writer| writer.sync(&dir))?;
-            if writers.is_empty() { Ok(()) } else { mark.set(&dir, node, Mark::Synced) }
-        };
-        task::spawn_blocking(sync).await?
+        if self.inner.lock().is_complete() {
+            node.consensus().record_unapplied();
+        }
+        self.sync_files(None).await?;
+        {
+            let mut inner = self.inner.lock();
+            inner.failure.take().map_or(Ok(()), Err)?;
+            if !inner.is_complete() {
+                return Ok(());
+            }
+            (inner.is_closed, inner.is_unsynced) = (true, true);
+            inner.mark.set(&self.dir, self.node, Mark::Synced)?;
+        }
+        self.sync_files(None).await
     }
 
     /// Touches the journal's files, and schedules a rewrite if any was removed.
-    pub(super) async fn refresh(&self, node: &Node) {
+    pub(super) async fn refresh(&self) {
         let _guard = self.io_lock.lock().await;
-        let level = node.consensus().with_state(Keyspace::level);
         let mut inner = self.inner.lock();
-        inner.writers.retain(|writer| writer.touch(&self.dir).is_ok());
-        if inner.record.is_some()
-            && self.dir.touch(&JournalName::records_only(self.node).file(RECORDS_SUFFIX)).is_err()
-        {
-            inner.is_position_due = true;
+        inner.writers.retain(|writer| writer.has_base && writer.touch(&self.dir).is_ok());
+        let position = self.dir.file(&JournalName::records_only(self.node).file(RECORDS_SUFFIX));
+        if inner.record.is_some() && touch(&position).is_err() {
+            (inner.is_position_due, inner.synced) = (true, OnDisk::default());
         }
         inner.mark.touch(&self.dir, self.node);
         self.flush(&mut inner);
-        let has_journal = !inner.writers.is_empty();
-        drop(inner);
-        if has_journal && let Err(error) = self.dir.prevent_downgrade(level) {
-            tracing::warn!(%error, folder = %self.dir.path().display(),
-                "cannot keep quorate 0.2.0 from starting here without the state");
-        }
         self.changed.notify_one();
     }
 
     /// Writes all that is pending, and sets the mark to whether that has succeeded.
     fn flush(&self, inner: &mut Inner) {
         let mut failure = None;
+        let mut has_written = inner.is_position_due;
         inner.writers.retain_mut(|writer| {
+            has_written |= writer.has_backlog();
             let Err(error) = writer.flush(&self.dir) else { return true };
             failure = Some(error);
             !writer.is_overrun()
@@ -428,7 +453,11 @@ impl Journal {
             inner.mark.get()
         };
         if !self.is_durable && !inner.is_closed && (inner.record.is_some() || inner.applied > 0) {
+            has_written |= mark != inner.mark.get();
             failure = failure.or(inner.mark.set(&self.dir, self.node, mark).err());
+        }
+        if has_written && !std::mem::replace(&mut inner.is_unsynced, true) {
+            self.written.notify_one();
         }
         if failure.is_some() != inner.failure.is_some() {
             self.changed.notify_one();
@@ -436,37 +465,16 @@ impl Journal {
         inner.failure = failure;
     }
 
-    /// Hides the journal from release 0.2.0. Call this before appending an entry that raises the
-    /// feature level.
-    fn raise_level(&self, inner: &mut Inner, level: Level) -> io::Result<()> {
-        let linked = inner.writers.iter_mut().map(|writer| writer.link(&self.dir, level));
-        let old_names: Vec<_> = linked.collect::<io::Result<_>>()?;
-        self.dir.prevent_downgrade(level)?;
-        let mut files = old_names.into_iter().flatten().flat_map(|it| [it.entries(), it.base()]);
-        files.try_for_each(|file| {
-            ignore_kind(fs::remove_file(self.dir.path().join(file)), io::ErrorKind::NotFound)
-        })
-    }
-
     /// Creates the next journal's entries file, which continues from `record`.
-    fn create_writer(
-        &self,
-        inner: &mut Inner,
-        record: &Record,
-        level: Level,
-    ) -> io::Result<JournalWriter> {
+    fn create_writer(&self, inner: &mut Inner, record: &Record) -> io::Result<JournalWriter> {
         inner.generation = inner.generation.saturating_add(1);
-        self.dir.prevent_downgrade(level)?;
-        JournalWriter::create(
-            &self.dir,
-            JournalName::new(self.node, inner.generation, level),
-            record,
-        )
+        inner.is_unsynced = true;
+        JournalWriter::create(&self.dir, JournalName::new(self.node, inner.generation), record)
     }
 
     async fn rotate(&self, node: &Node) -> io::Result<()> {
         let mut new_journal = None;
-        let chunks = node.consensus().encode_state(|applied, level| {
+        let chunks = node.consensus().encode_state(|applied| {
             let mut inner = self.inner.lock();
             if applied == 0 && !node.has_copy() {
                 // The keyspace of a light node is empty.
@@ -475,24 +483,18 @@ impl Journal {
             // There is no record while a snapshot is installed.
             let Some(mut record) = inner.record.clone() else { return };
             record.position.index = record.position.index.max(applied).max(inner.applied);
-            new_journal = Some(self.create_writer(&mut inner, &record, level).map(|writer| {
+            new_journal = Some(self.create_writer(&mut inner, &record).map(|writer| {
                 let name = writer.name();
                 inner.writers.push(writer);
                 name
             }));
         });
         let Some(name) = new_journal.transpose()? else { return Ok(()) };
-        let size = self.dir.write_state(name.base(), chunks).await?;
+        self.sync_files(None).await?;
+        let size = self.dir.write_base(name, chunks).await?;
         let keeps_old = {
             let mut inner = self.inner.lock();
-            // If the level rose during the write, the base needs its guarded name.
-            let mut names = inner.writers.iter().map(JournalWriter::name);
-            if let Some(current) = names.find(|current| current.is_same(name) && *current != name) {
-                let path = |name: JournalName| self.dir.path().join(name.base());
-                ignore_kind(fs::rename(path(name), path(current)), io::ErrorKind::NotFound)?;
-            }
-            inner.bytes_max = size.max(ROTATE_SIZE).as_u64();
-            let is_new = |writer: &JournalWriter| writer.name().is_same(name);
+            let is_new = |writer: &JournalWriter| writer.name() == name;
             let Some(writer) = inner.writers.iter_mut().find(|it| is_new(it)) else {
                 return Ok(());
             };
@@ -500,13 +502,17 @@ impl Journal {
             // If the disk has filled meanwhile, the old journal may have more entries.
             let keeps_old = writer.flush(&self.dir).err().filter(|_| inner.writers.len() > 1);
             inner.writers.retain(|writer| is_new(writer) == keeps_old.is_none());
+            (inner.base_bytes, inner.is_unsynced) = (size, true);
+            inner.fit_to(self.dir.free_bytes());
             self.flush(&mut inner);
             keeps_old
         };
         if let Some(error) = keeps_old {
-            self.dir.remove_journals(|it| it.is_same(name)).await;
+            self.dir.remove_journals(|it| it == name).await;
             return Err(error);
         }
+        // The old journal has synced the entries that came during the rotation.
+        self.sync_files(None).await?;
         self.remove_older().await;
         Ok(())
     }

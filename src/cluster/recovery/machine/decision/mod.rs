@@ -17,7 +17,8 @@
 //! 1. It joins a cluster that has a leader, unless a copy replaces that cluster or belongs to a
 //!    lineage that ranks higher.
 //! 2. It waits for each holder of the newest copy, and of any later record. A holder is accounted
-//!    for if it answers, or if it has ended and its machine answers.
+//!    for if it answers, or if it has ended and its machine answers. No holder is needed if most
+//!    voters have stopped in order, because their journals then have every acknowledged write.
 //! 3. The node with the newest copy continues. It gets a promise from all nodes that answer,
 //!    decides again on their fresh records, and begins the next epoch as the only voter. If most
 //!    voters are running, they elect a leader instead.
@@ -35,18 +36,16 @@
 //!
 //! | case | the node first waits |
 //! |---|---|
-//! | Half of the voters have lost their records or could not write them, or a record is newer than every copy. A reboot that empties the temporary folder does that. | for every replica with a session, and up to `keep_state` for every seed |
-//! | A holder stays away after a full stop. | for `keep_state`, and for as long as its lock shows that its process is alive |
+//! | Half of the voters have lost their records or could not write them, or a record is newer than every copy, as when disks are lost. | for every replica with a session, and for every seed |
 //! | A holder stays away, and `lost_majority` is `continue`. | for `lost_majority_after` |
 //! | DNS has dropped the silent holders; see `removal.rs`. | for 2 s of such answers |
 //!
 //! `quorate recover` skips the wait and stays on the branch, so it replaces what the missing
 //! machines have.
 //!
-//! When the wait after a full stop runs out, the newest copy in reach continues, because an empty
-//! cluster would lose more and would have no Redis users. The price of waiting for every holder is
-//! that a supervisor which starts machines one by one can stall for `keep_state`. A majority would
-//! be enough if journals recorded entries before they are applied.
+//! No timer ends a wait, because time shows nothing about the missing machine's data. The price is
+//! that a supervisor which starts machines one by one can stall after a crash of all voters. A
+//! majority would be enough then too if journals recorded entries before they are applied.
 
 pub(crate) mod removal;
 pub(crate) mod store;
@@ -92,8 +91,6 @@ pub(crate) struct View {
     pub(crate) late: Vec<Placement>,
     pub(crate) silent_seeds: Vec<SocketAddr>,
     pub(crate) dns: DnsView,
-    /// Whether this node has waited longer than the `keep_state` setting.
-    pub(crate) is_expired: bool,
     /// Whether the operator allows continuing without proof.
     pub(crate) is_forced: bool,
 }
@@ -133,7 +130,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
         return decide_with_leader(view);
     }
     let serving = view.serving();
-    if serving.is_none() && !view.late.is_empty() && !view.is_expired && !view.is_forced {
+    if serving.is_none() && !view.late.is_empty() && !view.is_forced {
         return Verdict::Wait(Wait::Machines { missing: view.late.clone(), is_running: false });
     }
     let mut records: Vec<_> = view.records().filter(|it| view.may_enter(&it.history)).collect();
@@ -184,8 +181,7 @@ pub fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, String> 
         late: Vec::new(),
         silent_seeds: Vec::new(),
         dns: DnsView::default(),
-        is_expired: true,
-        is_forced: false,
+        is_forced: true,
     };
     match decide(&view) {
         Verdict::Resume(plan) => Ok(Some(plan.copy)),
@@ -221,8 +217,8 @@ fn prevails(one: &Report, other: &Report) -> bool {
     let is_replaced = first.replaces(&second) || second.replaces(&first);
     if one.formation == other.formation {
         false
-    } else if !is_replaced && (one.resists_cluster(other) || other.resists_cluster(one)) {
-        !other.resists_cluster(one)
+    } else if !is_replaced && (one.resists(&second) || other.resists(&first)) {
+        !other.resists(&first)
     } else {
         first.outranks(&second)
     }
@@ -259,6 +255,9 @@ fn decide_for_lineage(
         missing.retain(|node, placement| !view.is_displaced(*node, placement));
     }
     let is_running = !destinations.is_empty() || records.iter().any(|it| view.is_live(it));
+    if !is_in_doubt && !is_running && has_closed_majority(base, &frontier, records) {
+        missing.retain(|node, _| view.holds_its_lock(*node));
+    }
     // After a full stop, a container may return at another address, with its journal.
     let removal =
         copy.filter(|_| is_running).and_then(|it| removal::judge(view, it, &frontier, &missing));
@@ -272,7 +271,7 @@ fn decide_for_lineage(
     } else if !missing.is_empty() {
         let missing = missing.into_values().collect();
         Some(Wait::Machines { missing, is_running: may_be_serving })
-    } else if is_in_doubt && !view.is_expired && !view.silent_seeds.is_empty() {
+    } else if is_in_doubt && !view.silent_seeds.is_empty() {
         Some(Wait::Seeds(view.silent_seeds.clone()))
     } else {
         None
@@ -282,8 +281,7 @@ fn decide_for_lineage(
     if is_branch && view.local.report.is_pinned {
         return Some(Verdict::Wait(wait.unwrap_or(Wait::Operator)));
     }
-    // `keep_state` ends the wait only after a full stop. A running member may just be cut off.
-    if let Some(wait) = wait.filter(|_| !view.is_forced && (may_be_serving || !view.is_expired)) {
+    if let Some(wait) = wait.filter(|_| !view.is_forced) {
         return Some(Verdict::Wait(wait));
     }
     let (owner, copy) = view.owner_of(copy?)?;
@@ -316,6 +314,25 @@ fn missing_holders(view: &View, frontier: &[&Record]) -> OrdMap<NodeId, Placemen
     missing
 }
 
+/// Returns `true` if most voters of `base`, the newest copy, have left their whole logs, and no
+/// record shows a later formation.
+///
+/// Each committed entry is in one of those logs, so `base` has it, as would a leader that these
+/// voters elect. A formation that began without the missing holders needed the promise of one of
+/// these machines, and that promise would be in the `frontier`.
+fn has_closed_majority(base: &Record, frontier: &[&Record], records: &[&Record]) -> bool {
+    let formation = base.formation();
+    let is_closed = |node: &&NodeId| {
+        let is_log = |it: &&Record| it.is_closed && it.is_stored() && it.formation() == formation;
+        records.iter().any(|it| it.node == **node && is_log(it))
+    };
+    let is_covered = |set: &BTreeSet<NodeId>| set.iter().filter(is_closed).count() > set.len() / 2;
+    base.is_stored()
+        && frontier.iter().all(|it| it.has_position() && it.formation() == formation)
+        && !base.position.voters.is_empty()
+        && base.position.voters.iter().all(is_covered)
+}
+
 /// Returns `true` if at least half the voters of a `frontier` record have left no record, or could
 /// not write their last ones. The votes may then have moved without a trace.
 fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
@@ -342,14 +359,6 @@ impl Report {
         let ours = self.history();
         let is_earlier = other.formation.lineage != ours.formation.lineage && other.outranks(&ours);
         self.is_pinned && !(self.is_new && is_earlier)
-    }
-
-    /// As [`Self::resists`], for a running cluster.
-    ///
-    /// Nodes of release 0.4.0 join any pinned cluster. If that one joined theirs at the same time,
-    /// both could lose their majority.
-    fn resists_cluster(&self, other: &Self) -> bool {
-        self.is_pinned && (!other.knows_new_clusters || self.resists(&other.history()))
     }
 }
 
@@ -436,7 +445,7 @@ impl View {
     fn serving(&self) -> Option<&Report> {
         let reports = self.others.iter().map(|it| &it.report);
         let ours = &self.local.report;
-        let may_join = |it: &Report| self.may_enter(&it.history()) || !ours.resists_cluster(it);
+        let may_join = |it: &Report| self.may_enter(&it.history()) || !ours.resists(&it.history());
         let serving = reports.filter(|it| it.leader.is_some() && may_join(it));
         serving.reduce(|best, it| if prevails(it, best) { it } else { best })
     }
@@ -446,7 +455,8 @@ impl View {
         let history = cluster.history();
         let may_yield = match history.origin {
             Origin::Provisional => true,
-            Origin::Established => !cluster.resists(&copy.history) && !self.is_expired,
+            // A cluster that has served for long has the newer data. The copy is merged into it.
+            Origin::Established => cluster.is_new && !cluster.resists(&copy.history),
             Origin::Unknown => false,
         };
         let is_related = copy.formation().lineage == history.formation.lineage;

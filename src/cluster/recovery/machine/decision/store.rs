@@ -69,12 +69,12 @@
 //! machine. It then keeps the tenure, skips only ten epochs, empties the state's ticket list, and
 //! allows a round of outage promises.
 //!
-//! The settings `lost_majority` and `keep_state` never let a waiting node continue here, so their
-//! timeouts cannot split a fleet that has a store. The stored copy does not expire either, although
+//! The setting `lost_majority` never lets a waiting node continue here, so its timeout cannot split
+//! a fleet that has a store. The stored copy does not expire, whatever `keep_state` says, although
 //! keys with a TTL and saved rooms in it do.
 //!
 //! On two machines, the survivor can deploy and restart its processes while the other machine stays
-//! dead. If it also crashes and loses its temporary folder, it has no ticket, and waits for the
+//! dead. If it also crashes and loses its state folder, it has no ticket, and waits for the
 //! dead machine's address as in the second row.
 
 use std::cmp::Reverse;
@@ -127,7 +127,7 @@ pub(crate) enum Ruling {
 }
 
 impl StoreView<'_> {
-    /// Returns `true` if the lease ends this node's waits, instead of `keep_state` or `lost_majority`.
+    /// Returns `true` if the lease ends this node's waits, instead of `lost_majority`.
     pub(crate) fn governs(&self, view: &View) -> bool {
         let formation = view.local.report.formation;
         match &self.head {

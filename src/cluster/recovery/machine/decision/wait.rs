@@ -25,7 +25,7 @@ pub(crate) enum Wait {
     /// No reachable node may lead.
     Voter,
     /// Copies or records were lost, so the newest state is in doubt. A cluster with a data folder
-    /// or a node of release 0.2.0 does not continue by itself then.
+    /// does not continue by itself then.
     Operator,
     /// This cluster began empty while a seed was silent, and that node has the fleet's state.
     Outranked(Placement),
@@ -78,12 +78,12 @@ impl fmt::Display for Wait {
             }
         };
         let end = match is_running {
-            true => "with lost_majority=continue, survivors with a copy go on by themselves",
-            false => "the wait also ends after keep_state",
+            true => "; with lost_majority=continue, survivors with a copy go on by themselves",
+            false => "",
         };
         write!(
             f,
-            "waiting for {names}, which may have a newer state: start the processes there, or mend the network. {RECOVER_HINT}; {end}"
+            "waiting for {names}, which may have a newer state: start the processes there, or mend the network. {RECOVER_HINT}{end}"
         )
     }
 }

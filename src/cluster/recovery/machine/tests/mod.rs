@@ -131,7 +131,7 @@ fn machines_lose_no_write_and_heal_under_lost_and_late_events() {
 #[test]
 fn an_epoch_has_one_founder_however_long_the_founders_stall() {
     let schedules = if tier::is_quick() { 60 } else { 1_000 };
-    // In schedule 627, a process is cut off from a founder on its host for all of `keep_state`.
+    // In schedule 627, a process is cut off from a founder on its host for a long time.
     (0..schedules).chain([627]).for_each(play_stalled_founders);
 }
 

@@ -34,7 +34,6 @@ const TICK: Duration = Duration::from_millis(100);
 const ELECTION_MAX: Duration = Duration::from_millis(400);
 pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 const GOSSIP_LAG: Duration = Duration::from_secs(2);
-const KEEP_STATE: Duration = Duration::from_secs(10);
 
 /// A replicated state. Processes are named by their numbers.
 #[derive(Clone, Debug, Default)]
@@ -406,7 +405,7 @@ impl World {
         let mut discovery = Box::new(process.machine.discovery.clone());
         discovery.is_settled = now - process.started_at > GOSSIP_LAG;
         discovery.stored = stored;
-        discovery.keep_state = KEEP_STATE;
+        discovery.keeps_journals = true;
         discovery.may_bootstrap = true;
         let silent = (0..HOSTS).filter(|host| !hosts.contains(host));
         discovery.silent_seeds = silent.map(|host| ([10, 0, 0, host], 7_370).into()).collect();

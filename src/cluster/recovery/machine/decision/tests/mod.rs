@@ -83,7 +83,6 @@ fn view(peers: &[Peer]) -> View {
         late: Vec::new(),
         silent_seeds: Vec::new(),
         dns: DnsView::default(),
-        is_expired: false,
         is_forced: false,
     }
 }
@@ -114,10 +113,12 @@ fn only_the_machine_that_left_last_starts_alone() {
 }
 
 #[test]
-fn a_wait_ends_with_keep_state_unless_the_cluster_still_runs() {
-    let stopped = View { is_expired: true, ..view(&[restarted(1, 10, &[1, 2, 3])]) };
+fn only_an_operator_ends_the_wait_for_a_holder() {
+    let mut stopped = view(&[restarted(1, 10, &[1, 2, 3])]);
+    assert_waits(&stopped, "quorate recover");
+    stopped.is_forced = true;
     assert_eq!(resume_plan(&stopped), (10, true));
-    let mut running = View { is_expired: true, ..view(&[survivor(1, 10, &[1, 2, 3])]) };
+    let mut running = view(&[survivor(1, 10, &[1, 2, 3])]);
     assert_waits(&running, "lost_majority=continue");
     running.is_forced = true;
     assert_eq!(resume_plan(&running), (10, true));
@@ -128,12 +129,32 @@ fn a_wait_ends_with_keep_state_unless_the_cluster_still_runs() {
 }
 
 #[test]
-fn keep_state_ends_no_wait_for_a_process_that_holds_its_lock() {
+fn the_whole_logs_of_most_voters_need_no_other_holder() {
+    let voters = [1, 2, 3];
+    let closed = |machine, index| {
+        peer(10 + machine, &[Record { is_closed: true, ..stored(machine, (1, index), &voters) }])
+    };
+    assert_eq!(resume_plan(&view(&[closed(1, 10), closed(2, 9)])), (10, false));
+    assert_waits(&view(&[closed(1, 10)]), "m2 (10.0.0.2:7370), m3");
+    assert_waits(&view(&[closed(1, 10), restarted(2, 9, &voters)]), "for m3");
+    // The missing machine may have continued with the help of machine 2.
+    let mut helper = closed(2, 9);
+    let promise = Record::promise(node_at(22).0, node_at(13), fleet().formation.next(1));
+    helper.report.records.push(Record { is_dead: true, ..promise });
+    assert_waits(&view(&[closed(1, 10), helper]), "for m3");
+    let mut joint = closed(1, 10);
+    let position = &mut joint.report.records[0].position;
+    position.voters.push([1, 4, 5].map(|it| node_at(it).0).into());
+    assert_waits(&view(&[joint, closed(2, 9)]), "for m3");
+}
+
+#[test]
+fn a_process_that_holds_its_lock_is_waited_for() {
     let trace = Record { kind: Kind::Trace, is_dead: false, ..stored(2, (2, 50), &[2]) };
     let next = trace.formation().next(1);
     for record in [trace, Record::promise(node_at(2).0, node_at(2), next)] {
         let newcomer = peer(11, &[stored(1, (1, 10), &[1]), record]);
-        assert_waits(&View { is_expired: true, ..view(&[newcomer]) }, "for m2");
+        assert_waits(&view(&[newcomer]), "for m2");
     }
 }
 
@@ -164,21 +185,20 @@ fn a_light_node_on_the_port_of_a_wiped_voter_accounts_for_it() {
 }
 
 #[test]
-fn a_node_between_formations_waits_for_its_destination_beyond_keep_state() {
+fn a_node_between_formations_waits_for_its_destination() {
     let old = fleet().formation;
     for next in [old.next(1), old.branch_off(1, 1), FormationId::founded(9_000, 1)] {
         let mut mover = moving(1, &[1], next, 4);
-        let expired = |peers: &[Peer]| View { is_expired: true, ..view(peers) };
-        assert_waits(&expired(&[mover.clone()]), "for m4");
+        assert_waits(&view(&[mover.clone()]), "for m4");
         // Another process on that machine proves nothing.
         let mut neighbour = peer(14, &[]);
         neighbour.placement.address.set_port(7371);
-        assert_waits(&expired(&[mover.clone(), neighbour]), "for m4");
+        assert_waits(&view(&[mover.clone(), neighbour]), "for m4");
         let forced = View { is_forced: true, ..view(&[mover.clone()]) };
         assert_eq!(resume_plan(&forced), (10, true));
         // A journal of the former state waits too, even if the mover does not offer its own.
         mover.report.records.clear();
-        assert_waits(&expired(&[restarted(2, 20, &[2]), mover]), "for m4");
+        assert_waits(&view(&[restarted(2, 20, &[2]), mover]), "for m4");
     }
 }
 
@@ -191,7 +211,6 @@ fn a_former_state_continues_on_a_branch_after_the_epoch_of_a_dead_successor() {
     assert_eq!((plan.epoch, plan.is_branch), (next.epoch, true));
     // The formation that the node has left may still run.
     view.local = moving(1, &[1, 2, 3], next, 4);
-    view.is_expired = true;
     assert_waits(&view, "for m2");
 }
 
@@ -202,7 +221,7 @@ fn an_old_record_of_the_destination_does_not_end_the_wait() {
     for record in [Record { kind: Kind::Trace, ..journal.clone() }, journal] {
         let mut mover = moving(1, &[1], earlier.formation, 4);
         mover.report.records.push(record);
-        assert_waits(&View { is_expired: true, ..view(&[mover]) }, "for m4");
+        assert_waits(&view(&[mover]), "for m4");
     }
 }
 
@@ -237,7 +256,7 @@ fn traces_and_promises_lead_to_machines_that_no_copy_names() {
     }
     let observer = view(&[peer(12, &[trace])]);
     assert_waits(&observer, "for m4");
-    assert_eq!(decide(&View { is_expired: true, ..observer }), Verdict::Bootstrap);
+    assert_eq!(decide(&View { is_forced: true, ..observer }), Verdict::Bootstrap);
 }
 
 #[test]

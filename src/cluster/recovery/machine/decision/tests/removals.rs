@@ -81,7 +81,7 @@ fn gossip_a_recent_listing_or_a_data_folder_keeps_the_node_waiting() {
 fn a_minority_goes_on_only_if_no_other_node_can_be_serving() {
     let dropped = trusting(with_dns(&[survivor(1, 10, &[1, 2, 3])], &[1], &[2, 3]));
     assert_eq!(removal(&dropped), Some(Removal::Lossy));
-    let mut doubts = [(); 4].map(|()| View { is_expired: true, ..dropped.clone() });
+    let mut doubts = [(); 4].map(|()| dropped.clone());
     doubts[0].dns.dropped[1].1 = Duration::from_secs(29);
     doubts[1].dns.silent = vec![node_at(4).1.address];
     doubts[2].sessions = vec![node_at(4)];

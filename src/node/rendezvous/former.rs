@@ -1,0 +1,93 @@
+//! Finds the state that a machine has from the time before it got a URL, a secret or a data folder,
+//! so that the new cluster begins with it. `node/fleet/former_state.rs` takes it from there.
+//!
+//! Invariants: one process of the machine takes the state along, and its node starts before any
+//! other; the files are removed only when the new cluster has the state.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use quorate_base::time::timeouts;
+use quorate_data::keyspace::Limits;
+use quorate_disk::locks::{LockGuard, Share};
+use tokio::time::{Instant, sleep};
+
+use super::Error;
+use super::cluster_dir::{ClusterDir, Scope};
+use super::copies::StoredCopies;
+use super::seat::Seat;
+use crate::node::Config;
+use crate::node::config::Platform;
+use crate::node::fleet::FormerState;
+
+/// Says that the cluster has served in earnest, and not only a developer.
+const DEPLOYED_NOTE: &str = "deployed";
+
+/// Records that the cluster of `dir` serves in earnest.
+pub(super) fn note_deployed(dir: &ClusterDir) -> Result<(), Error> {
+    dir.set_note(DEPLOYED_NOTE, Some(""))
+}
+
+pub(super) fn is_deployed(dir: &ClusterDir) -> bool {
+    dir.scope() == Scope::Server || dir.note(DEPLOYED_NOTE).is_some()
+}
+
+/// What a starting process has found.
+#[derive(Default)]
+pub(super) struct Found {
+    /// `None` if there is no state, or another process takes it along.
+    pub(super) state: Option<FormerState>,
+    /// Holds the machine's other processes back. Drop it once the node runs.
+    pub(super) _turn: Option<LockGuard>,
+}
+
+/// Loads the state in the folder of `seat`. If its cluster is still running, this waits for its
+/// end, but leaves a developer's cluster alone.
+pub(super) async fn load(
+    seat: Seat,
+    config: &Config,
+    keep_state: Duration,
+) -> Result<Found, Error> {
+    let dir = seat.dir.clone();
+    let is_production = Platform::is_production();
+    let is_deployed = is_deployed(&dir);
+    let locks = dir.locks(None);
+    let mut told_at: Option<Instant> = None;
+    let turn = loop {
+        let is_running = !dir.members(&locks)?.is_empty();
+        if is_running && !is_deployed && !is_production || !dir.has_state(keep_state) {
+            return Ok(Found::default());
+        }
+        if !is_running
+            && let Some(turn) = dir.entry_lock()?
+            && dir.members(&locks)?.is_empty()
+        {
+            break turn;
+        }
+        if is_running && told_at.is_none_or(|at| at.elapsed() >= timeouts::WARNING_INTERVAL) {
+            told_at = Some(Instant::now());
+            tracing::warn!(
+                "waiting for the processes that serve the cluster in {} without this one's URL or secret. Stop them, and this process takes their state along",
+                dir.path().display()
+            );
+        }
+        sleep(timeouts::RETRY_INTERVAL).await;
+    };
+    let Some(lock) = dir.startup_lock(Share::Alone)? else { return Ok(Found::default()) };
+    let limits = Limits { value_max: config.cluster.value_max.as_u64() };
+    let newest = StoredCopies::new(dir.clone(), locks, keep_state).load_newest(limits).await?;
+    newest.loss.iter().for_each(|text| tracing::error!("{text}"));
+    let folder = dir.path().to_owned();
+    let remove = async move {
+        dir.remove_state().await;
+        drop((lock, seat));
+    };
+    let state = newest.state.map(|state| FormerState {
+        state: state.into_parts(),
+        formation: newest.formation,
+        folder,
+        is_deployed,
+        remove: remove.boxed(),
+    });
+    Ok(Found { state, _turn: Some(turn) })
+}
