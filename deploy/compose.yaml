@@ -12,16 +12,16 @@
 # 1. Copy compose.yaml, compose-deploy.sh, haproxy.cfg and secrets.sh into one folder. Keep secrets/ out of Git and out
 #    of your image.
 # 2. Point `build` of the service `game` at your Dockerfile; game/Containerfile is an example. The game must listen on
-#    port 2567, and have movable rooms.
-# 3. Delete the service `node` and the top-level `secrets`. The game does not need them.
+#    port 2567, and have movable rooms. Like the example, your image must create /data for the game's user, and set
+#    QUORATE_RENDEZVOUS=/data/quorate.
+# 3. Delete the service `node`, its volume and the top-level `secrets`. The game does not need them.
 #
 # Keep the names `compose.yaml` and `game`, which the script uses. HAProxy listens on 8080 in its container, and finds
 # the game through the variable GAME_HOST. Keep `stop_grace_period` and QUORATE_GRACE_SECONDS equal. Compose's default
 # of 10 s is too short for a room that cannot move to close in order.
 #
 # Do not deploy with a plain `docker compose up`. It stops a container before its replacement runs, so its rooms may
-# have nowhere to go. `docker compose down` discards the state, unless you add a store (docs/fleet/persistence.md). If
-# the store is a volume, the game's user must own its folder, so create that in your image unless the user is root.
+# have nowhere to go. The state stays in the volumes through `docker compose down`, unless you add `--volumes`.
 #
 # These settings have been tested against an imitation of Compose, and not with a Docker engine.
 name: quorate
@@ -43,6 +43,8 @@ services:
     deploy: { replicas: 3 }
     # The stop_grace_period above. A match that cannot move plays on for most of it.
     environment: { QUORATE_GRACE_SECONDS: "30" }
+    # All containers of the game share this volume, so a new one finds the journals of those that it replaces.
+    volumes: ["game:/data"]
     healthcheck:
       test: [CMD, node, -e, "fetch('http://127.0.0.1:2567/__ready').then((reply) => process.exit(reply.ok ? 0 : 1))"]
       interval: 5s
@@ -62,12 +64,17 @@ services:
     command: serve --config /node.toml
     read_only: true
     tmpfs: /tmp
-    volumes: ["./node.toml:/node.toml:ro"]
+    volumes: ["./node.toml:/node.toml:ro", "node:/data"]
     secrets: [redis, page]
     ports: ["127.0.0.1:7380:7380"]
 
 networks:
   default:
+
+# There are two, because the images have different users.
+volumes:
+  game:
+  node:
 
 secrets:
   redis: { file: secrets/redis }

@@ -5,11 +5,12 @@
 #     --parameter-overrides Image=... UrlSecret=ARN Vpc=... Subnets=... PublicSubnets=... [Certificate=ARN]
 #
 # Players use the output `Address`, or with a certificate a name of yours that points to it. To deploy a new release,
-# run the second command again with another image. Your own game must listen on port 2567.
+# run the second command again with another image. Your own game must listen on port 2567, and its image needs root
+# certificates.
 #
 # The tasks find each other through a name in Cloud Map. That returns at most eight addresses, which is enough for a
-# larger fleet too, because a node needs only one to join. The state lives in the running tasks, so run three or more.
-# If all of them are removed before new ones run, it is lost, unless you add a store (docs/fleet/persistence.md).
+# larger fleet too, because a node needs only one to join. A task's disk ends with it, so the template adds a
+# bucket as a store, which outlasts the stack. Keep the secret too, because the stored copy is encrypted with it.
 #
 # In a deploy, the load balancer deregisters a task for 20 s, and closes its connections before the task gets SIGTERM.
 # Players keep their seats and reconnect, but a message in flight can be lost.
@@ -20,7 +21,7 @@ Parameters:
   Image: { Type: String, Description: "Your game, or the image of deploy/game/Containerfile" }
   UrlSecret: { Type: String, Description: The ARN of the secret that holds QUORATE_URL }
   Vpc: { Type: "AWS::EC2::VPC::Id" }
-  Subnets: { Type: "List<AWS::EC2::Subnet::Id>", Description: "In three zones, with a route to the registry, the secrets and the logs" }
+  Subnets: { Type: "List<AWS::EC2::Subnet::Id>", Description: "In three zones, with a route to the registry, the secrets, the logs and S3" }
   PublicSubnets: { Type: "List<AWS::EC2::Subnet::Id>", Description: "For the balancer, in the same zones" }
   Certificate: { Type: String, Default: "", Description: The ARN of a certificate for HTTPS }
 Conditions:
@@ -94,6 +95,24 @@ Resources:
           PolicyDocument:
             Version: "2012-10-17"
             Statement: [{ Effect: Allow, Action: "secretsmanager:GetSecretValue", Resource: !Ref UrlSecret }]
+  Store:
+    Type: AWS::S3::Bucket
+    DeletionPolicy: Retain
+    UpdateReplacePolicy: Retain
+  # The role of the game itself, from which its node gets the credentials for the store.
+  TaskRole:
+    Type: AWS::IAM::Role
+    Properties:
+      AssumeRolePolicyDocument:
+        Version: "2012-10-17"
+        Statement: [{ Effect: Allow, Action: "sts:AssumeRole", Principal: { Service: ecs-tasks.amazonaws.com } }]
+      Policies:
+        - PolicyName: store
+          PolicyDocument:
+            Version: "2012-10-17"
+            Statement:
+              - { Effect: Allow, Action: "s3:ListBucket", Resource: !GetAtt Store.Arn }
+              - { Effect: Allow, Action: ["s3:GetObject", "s3:PutObject", "s3:DeleteObject"], Resource: !Sub "${Store.Arn}/game/*" }
   Task:
     Type: AWS::ECS::TaskDefinition
     Properties:
@@ -103,6 +122,7 @@ Resources:
       Cpu: "512"
       Memory: "1024"
       ExecutionRoleArn: !GetAtt Role.Arn
+      TaskRoleArn: !GetAtt TaskRole.Arn
       ContainerDefinitions:
         # No health check of the container: DNS should list a task before it is ready, because it gets ready only by meeting the others.
         - Name: game
@@ -113,7 +133,10 @@ Resources:
           Memory: 1024
           # Time to move the rooms and to leave the cluster.
           StopTimeout: 30
-          Environment: [{ Name: QUORATE_GRACE_SECONDS, Value: "30" }]
+          Environment:
+            - { Name: QUORATE_GRACE_SECONDS, Value: "30" }
+            - { Name: QUORATE_STORE, Value: !Sub "s3://${Store}/game" }
+            - { Name: AWS_REGION, Value: !Ref "AWS::Region" }
           LogConfiguration:
             LogDriver: awslogs
             Options: { awslogs-group: !Ref Logs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: game }

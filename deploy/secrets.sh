@@ -14,5 +14,6 @@ for name in cluster redis page; do
   # The user of the image reads them; the folder keeps other users of this machine out.
   chmod 644 "$name"
 done
-[ -s compose.env ] || echo "QUORATE_URL=quorate://$(cat cluster)@fleet" > compose.env
+# On one host, Docker's DNS drops only containers that have ended. Remove trust_dns under Docker Swarm.
+[ -s compose.env ] || echo "QUORATE_URL=quorate://$(cat cluster)@fleet?trust_dns=deploys" > compose.env
 chmod 700 .

@@ -1,7 +1,9 @@
 // Runs the game's processes of one machine under PM2, all on port 2567.
 //
-//   pm2 start ecosystem.config.cjs   # on several machines, set the same QUORATE_URL on each
-//   node pm2-deploy.mjs game         # for each later release, on one machine after the other
+//   export QUORATE_ONE_MACHINE=true   # on several machines, export the same QUORATE_URL on each instead
+//   pm2 start ecosystem.config.cjs && pm2 save
+//   pm2 startup                       # prints the command that makes PM2 start at boot
+//   node pm2-deploy.mjs game          # for each later release, on one machine after the other
 //
 // Set `script` to your server's file. The server must call `process.send?.("ready")` once it listens. In cluster mode,
 // a player may reach a process that does not run the room, so the server needs quorate's `defineServer` or `attach`. It
@@ -15,16 +17,10 @@
 //
 // Without `pm2 save`, a reboot brings the old value back. It stores the variables, secret included, in ~/.pm2.
 //
-// To keep the state of a single machine through a reboot, use a local folder as a store. As the game's user:
+// The state is kept in ~/.local/state/quorate, and survives a reboot. To give a single machine a URL or a store later,
+// stop all its processes first. The next ones take the state along:
 //
-//   sudo install -d -o "$USER" -m 700 /var/lib/my-game
-//   export QUORATE_SECRET=... QUORATE_STORE=file:///var/lib/my-game   # keep the secret, because it encrypts the folder
-//   pm2 start ecosystem.config.cjs && pm2 save
-//   pm2 startup   # prints the command that makes PM2 start at boot
-//
-// A cluster that has run without a secret or a URL does not take its state along when you add one. Run `npx quorate
-// backup --cluster NAME FILE`, stop all processes, set the variable, and run `npx quorate restore FILE`. Writes between
-// the backup and the stop are lost.
+//   pm2 stop game && pm2 restart game --update-env && pm2 save
 //
 // For maintenance, or in the termination hook of a virtual machine, run `pm2 stop game` and wait until it returns.
 // Votes and movable rooms go to the other machines, and other rooms end. Rooms do not move back afterwards. To retire

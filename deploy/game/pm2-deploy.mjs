@@ -76,6 +76,7 @@ async function tryRelease(app) {
     QUORATE_TRIAL: "1",
     QUORATE_URL: "",
     QUORATE_STORE: "",
+    QUORATE_ONE_MACHINE: "true",
     QUORATE_RENDEZVOUS: folder,
   };
   const interpreter = interpreterOf(app);

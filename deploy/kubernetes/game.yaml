@@ -1,6 +1,8 @@
-# Runs a game whose pods are the cluster, with an autoscaler. There is no other server. It needs Kubernetes 1.30.
+# Runs a game whose pods are the cluster, with an autoscaler. A bucket keeps the state. It needs Kubernetes 1.30.
 #
 #   sh deploy/secrets.sh && kubectl create secret generic game --from-file=deploy/secrets
+#   kubectl create secret generic game-store --from-literal=QUORATE_STORE=s3://BUCKET/my-game \
+#     --from-literal=AWS_REGION=... --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #   kubectl apply -f deploy/kubernetes/game.yaml
 #
 # Set `image` to that of your game, or of deploy/game/Containerfile, and set a new one for each release. Players use the
@@ -13,19 +15,13 @@
 # For Prometheus, set the option `http: "0.0.0.0:7380"`, scrape /metrics on that port of every pod, and load
 # deploy/alerts.yml. Metrics need no password, so keep that port out of the public Service.
 #
-# To add a store, add these to the container. On EKS, a service account's role can replace the keys. An image of your
-# own needs root certificates.
+# On EKS, a service account's role can replace the bucket's keys. An image of your own needs root certificates, and must
+# set QUORATE_RENDEZVOUS=/data/quorate. Without the store, a replacement of all pods at once loses every key.
 #
-#   env:
-#     - { name: QUORATE_STORE, value: "s3://my-bucket/my-game" }
-#     - { name: AWS_REGION, value: eu-west-1 }
-#   envFrom:
-#     - secretRef: { name: game-store }   # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
-#
-# The strategy `Recreate` stops all old pods before it starts new ones, and so loses the state without a store. Add the
-# store in a rolling update first, keep the headless Service, and change the strategy only when `quorate doctor` says
-# that the stored copy is complete. Players then wait for the new pods, and standard Colyseus clients give up after
-# about a minute. No old process is left to keep a room that does not fit the new code, so such a room ends.
+# The strategy `Recreate` stops all old pods before it starts new ones. If you use it, keep the headless Service, and
+# first check that `quorate doctor` says that the stored copy is complete. Players then wait for the new pods, and
+# standard Colyseus clients give up after about a minute. No old process is left to keep a room that does not fit the
+# new code, so such a room ends.
 #
 # `cluster-tests/run compat deploy` runs these settings against an imitation. They have not run on a real cluster.
 apiVersion: v1
@@ -66,7 +62,7 @@ metadata:
   name: game
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: game }
-  # Three pods survive the loss of one. With fewer, add ?lost_majority=continue to the URL.
+  # Three pods survive the loss of one without waiting for the store's lease.
   minReplicas: 3
   maxReplicas: 30
   metrics:
@@ -89,7 +85,13 @@ spec:
       # The 5 s of preStop, and 30 s to move the rooms and to leave the cluster.
       terminationGracePeriodSeconds: 35
       automountServiceAccountToken: false
-      securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        # By default, each mount of a persistent volume lets the group write to all its folders, which quorate refuses.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
         - { maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: { matchLabels: { app: game } } }
       containers:
@@ -98,9 +100,13 @@ spec:
           env:
             - { name: MACHINE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: SECRET, valueFrom: { secretKeyRef: { name: game, key: cluster } } }
-            - { name: QUORATE_URL, value: "quorate://$(SECRET)@game-nodes" }
+            # The headless Service drops only pods that have ended. Remove trust_dns if you delete pods by force.
+            - { name: QUORATE_URL, value: "quorate://$(SECRET)@game-nodes?trust_dns=deploys" }
             # A match that cannot move plays on for most of this time.
             - { name: QUORATE_GRACE_SECONDS, value: "30" }
+          envFrom:
+            # QUORATE_STORE, and the bucket's region and keys.
+            - secretRef: { name: game-store }
           ports:
             - { name: game, containerPort: 2567 }
             - { name: cluster, containerPort: 7370, protocol: UDP }
@@ -115,7 +121,9 @@ spec:
             limits: { memory: 1Gi }
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           volumeMounts:
+            - { name: journals, mountPath: /data }
             - { name: tmp, mountPath: /tmp }
       volumes:
         # A container that restarts finds the lock and the journal of the one before.
+        - { name: journals, emptyDir: {} }
         - { name: tmp, emptyDir: {} }
