@@ -88,7 +88,9 @@ export class Program {
     // Entering a mount namespace resets the working directory.
     const [program, ...words] = [...(enter ? [...enter, "env", "-C", directory] : []), ...command].map(String);
     const stdio = [hasInput ? "pipe" : "ignore", "pipe", "pipe", ...(hasChannel ? ["ipc"] : [])];
-    this.child = spawn(program, words, { cwd, env: { ...inherited, ...env }, stdio, detached: isGroup });
+    // Programs that share a temporary folder are on one machine. None may keep a state in the user's home.
+    const XDG_STATE_HOME = env?.TMPDIR ?? folder();
+    this.child = spawn(program, words, { cwd, env: { ...inherited, XDG_STATE_HOME, ...env }, stdio, detached: isGroup });
     this.pid = this.child.pid;
     this.name = command.join(" ");
     this.#isGroup = isGroup;
@@ -250,7 +252,9 @@ export async function run(command, { code = 0, ...options } = {}) {
  * @param {Options} [options]
  */
 export async function startServer(command, ready, options) {
-  const server = new Program(command, { cwd: newFolder(), ...options });
+  const cwd = newFolder();
+  const env = { XDG_STATE_HOME: options?.env?.TMPDIR ?? cwd, ...options?.env };
+  const server = new Program(command, { cwd, ...options, env });
   return Object.assign(server, { match: await server.says(ready) });
 }
 

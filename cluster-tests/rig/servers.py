@@ -101,6 +101,8 @@ class Servers(list):
     def start(self, *words, port=None, **options):
         """Starts a process with a log. `options` are those of Popen."""
         log = self.folder / f"{len(self.started)}.log"
+        # Each process is a machine of its own, unless the caller names a folder.
+        options["env"] = options.get("env", os.environ) | {"XDG_STATE_HOME": str(log.with_suffix(".state"))}
         with log.open("w") as output:
             process = subprocess.Popen([str(word) for word in words], **{"stdout": output, "stderr": output} | options)
         self.started.append(process)

@@ -98,7 +98,8 @@ fn format_report(response: &Value, node: &str) -> String {
          {age}{missing}\
          May be lost: writes that the other nodes had acknowledged and this node had not received.\n\
          When a node of the previous epoch comes back, it drops its state and follows this one. If it has a data folder,\n\
-         it stops with an error instead.\n",
+         it stops with an error instead. Machines that come back out of reach of this cluster can serve their old state,\n\
+         so run `quorate reset` on them first.\n",
         field("last"),
         field("voters"),
     )

@@ -58,7 +58,7 @@ fn choose(arguments: &Reset, environment: &Environment) -> Result<Vec<ClusterDir
         dirs.retain(|dir| dir.tags().iter().any(|tag| tags.contains(tag)));
         dirs.retain(|dir| url.cluster.is_none() || dir.cluster() == url.cluster);
     }
-    if name.is_none() && dirs.iter().any(|dir| dir.name() != dirs[0].name()) {
+    if dirs.iter().any(|dir| dir.name() != dirs[0].name()) {
         let folders = list(&dirs);
         return Err(Failure::Usage(format!("name one of this machine's states: {folders}")));
     }

@@ -84,7 +84,7 @@ impl Node {
     /// Leaves the cluster gracefully: hands over, ends the session, notifies the peers, and stops.
     ///
     /// Waits as [`Node::hand_over`] does, and up to 1.5 s more. If the node learns in that time
-    /// that it is a voter, it waits again. The last node of a rendezvous also saves the state.
+    /// that it is a voter, it waits again. A node with a journal also syncs that.
     /// Dropping the future early can lose the state, as a kill would. A node that has
     /// [failed](Node::stopped) has nothing to hand over or save.
     ///

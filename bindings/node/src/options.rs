@@ -171,9 +171,8 @@ fn read_in_scope(json: &str, context: &mut Context) -> Result<Setup, Failure> {
     }
     // A test that names its cluster joins the game if that runs, and otherwise keeps nothing.
     let joins_game = || {
-        is_local
-            && !has_own_cluster
-            && (options.isolate_tests == Some(false) || rendezvous::is_running(&config.cluster.id))
+        options.isolate_tests == Some(false)
+            || is_local && !has_own_cluster && rendezvous::is_running(&config.cluster.id)
     };
     if options.alone || context.test_run.is_some() && !joins_game() {
         rendezvous = rendezvous.test();

@@ -69,7 +69,7 @@ pub struct Host {
     step_remainder: u32,
     pub(super) processor: Processor,
     pub(super) copy: CopyMode,
-    disk: Option<SimDisk>,
+    pub(super) disk: Option<SimDisk>,
     /// The rendezvous folder, if any.
     pub(super) folder: Option<Arc<TempDir>>,
     /// How far the wall clock is off, in milliseconds.

@@ -73,6 +73,9 @@ struct Mutant {
     /// Whether to run the seeds with `--light`.
     #[serde(default)]
     light: bool,
+    /// Whether to run the seeds with `--restarts`.
+    #[serde(default)]
+    restarts: bool,
     edit: Vec<Edit>,
 }
 
@@ -376,6 +379,7 @@ fn try_seed(
     let mut replay = mutant_command(program, active);
     replay.args(["sim", "--jobs", "1", "--from", &seed.to_string(), "--count", "1"]);
     replay.args(mutant.fleet.then_some("--fleet")).args(mutant.light.then_some("--light"));
+    replay.args(mutant.restarts.then_some("--restarts"));
     let output = replay.args(["--seconds", &seconds.to_string()]).output()?;
     if output.status.success() {
         return Ok(None);
@@ -432,6 +436,7 @@ mod tests {
                 test: None,
                 fleet: false,
                 light: false,
+                restarts: false,
                 edit: vec![edit],
             }],
         };

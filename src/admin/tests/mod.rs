@@ -14,10 +14,10 @@ use super::arguments::{AnyCommand, Arguments, NodeSelector};
 use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::Environment;
-use super::{Command, Failure, backup, keygen, recover, runtime};
+use super::{Command, Failure, backup, keygen, recover, reset, runtime};
 use crate::node::config::Url;
 use crate::node::operator::Request;
-use crate::node::rendezvous::Options;
+use crate::node::rendezvous::{Options, Root};
 use crate::node::status::{Role, State};
 use crate::node::{Config, Node};
 use crate::server::Ports;
@@ -37,7 +37,8 @@ impl Machine {
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(any_port()).unwrap();
         let http = format!("http://{}", closed.local_addr().unwrap());
-        let environment = Environment { url: None, folder: folder.path().join("meet"), http };
+        let environment =
+            Environment { url: None, root: Root::at(&folder.path().join("meet")), http };
         Self { runtime: runtime().unwrap(), environment, folder, _closed: closed }
     }
 
@@ -45,7 +46,7 @@ impl Machine {
         let mut config = Config::default();
         config.node.name = Some(name.parse().unwrap());
         self.runtime
-            .block_on(options.folder(&self.environment.folder).start(cluster, config))
+            .block_on(options.folder(self.environment.root.path()).start(cluster, config))
             .unwrap()
     }
 
@@ -120,10 +121,33 @@ fn http_flag_accepts_address_or_url_and_excludes_other_selectors() {
 }
 
 #[test]
+fn reset_deletes_only_the_stopped_cluster_that_is_named() {
+    let machine = Machine::new();
+    let reset = |flags: &str| {
+        let Ok(Command::Reset(arguments)) = parse(&format!("reset --yes {flags}")) else {
+            panic!()
+        };
+        reset::reset(&arguments, &machine.environment).map_err(|it| it.text().to_owned())
+    };
+    let start = || ["chess", "go"].map(|name| machine.start(name, "a", Options::default()));
+    let count = |nodes: &[Node; 2]| nodes.each_ref().map(|it| machine.run(it, &["INCR", "starts"]));
+    let stop = |nodes: [Node; 2]| nodes.iter().for_each(|it| machine.runtime.block_on(it.leave()));
+    let nodes = start();
+    count(&nodes);
+    assert!(reset("--cluster chess").unwrap_err().contains("is running"));
+    stop(nodes);
+    assert!(reset("").unwrap_err().contains("name one"));
+    machine.wait_until(|| reset("--cluster chess").is_ok());
+    let nodes = start();
+    assert_eq!(count(&nodes), [1, 2].map(Reply::Integer));
+    stop(nodes);
+}
+
+#[test]
 fn local_cluster_is_found_by_name_without_joining() {
     let mut machine = Machine::new();
     assert!(machine.connect_error("").contains("no cluster runs in"));
-    assert!(!machine.environment.folder.exists());
+    assert!(!machine.environment.root.path().exists());
     let nodes = ["a", "b"].map(|name| machine.start("chess", name, Options::default()));
     assert_eq!(machine.status("")["cluster"]["id"], "chess");
     let other = machine.start("go", "c", Options::default());

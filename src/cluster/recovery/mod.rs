@@ -30,7 +30,7 @@
 //!   although it may have continued elsewhere too. Within its branch, a formation has at most one
 //!   successor that acknowledges writes.
 //! - A *copy* of the state is a running member's log, a data folder, or a *journal*: the file of
-//!   writes that a process has left in its machine's temporary folder.
+//!   writes that a process has left in its machine's state folder.
 //! - A *record* describes a copy, or is evidence that one may exist. It has the formation, the term
 //!   and index of the last entry, and the holders. A node keeps its record in its machine's folder
 //!   even if it keeps no copy there.
@@ -76,7 +76,7 @@
 //! | feed | a light node's gateway answers no ping | the light node moves to another replica | the end of a session | `src/cluster/light/attach.rs` |
 //! | election timer | no message from the leader for the election timeout | an election | the loss of an acknowledged write | `src/raft/replica/engine.rs` |
 //! | session | the leader gets no renewal for `session_timeout`, or longer for a light node whose gateway is silent | the removal of bound state and claims; after longer silence, a new voter | the loss of unbound keys | `src/raft/requests/sessions.rs` |
-//! | DNS | the URL's name no longer lists a silent node | a new branch, if there is no leader | anything while gossip hears the node, after this node was suspended, or in a pinned cluster; by default, a minority's branch outside a deploy | `src/node/fleet/dns_history.rs` |
+//! | DNS, where it is trusted | the URL's name no longer lists a silent node | a new branch, if there is no leader | anything while gossip hears the node, after this node was suspended, or in a pinned cluster; without `trust_dns=true`, a minority's branch outside a deploy | `src/node/fleet/dns_history.rs` |
 //! | watchdog | this process's JavaScript has not run for `hangTimeoutMs` | the removal of its bound state until it runs again | the loss of its vote or ports | `bindings/node/src/watchdog.rs` |
 //! | life sign | a silent process still accepts TCP connections | a longer wait for its rooms, its forwarded connections and its Socket.IO answers | a change of its session | `bindings/node/lib/client/life-sign.cjs` |
 //!
@@ -84,11 +84,11 @@
 //!
 //! The outcome of a fault depends on where the state is kept. The tables use these names:
 //!
-//! - *One machine*: processes that find each other in a temporary folder. The state is in memory
-//!   and in journals, which survive a crash of the process but are not synced to disk.
-//! - *Fleet*: nodes with a URL. The state is in memory, and in journals on each machine that has a
-//!   voter or on which a replica has shut down.
-//! - *Memory only*: nodes with seeds and a secret, and without journals.
+//! - *One machine*: processes that find each other in a folder. The state is in memory and in
+//!   journals, which survive a crash of the process, and are synced to disk within a second.
+//! - *Fleet*: nodes with a URL, or with seeds and a secret. The state is in memory, and in journals
+//!   on each machine that has a voter or on which a replica has shut down.
+//! - *Memory only*: nodes without journals, as with `keep_state=0s`.
 //! - *Data folders*: each node also has a synced log on its disk.
 //!
 //! "Kept" means that no acknowledged write is lost. While writes stop, linearizable reads stop too.
@@ -112,8 +112,8 @@
 //! | The same. | memory only | Writes that no survivor had received are lost, usually those of the last milliseconds. | the same |
 //! | All replicas die, and only light nodes are left. | one machine, fleet | kept if the journals remain; without any, all are lost | the same |
 //! | Most voters die or stall. | data folders | kept | until a majority is back |
-//! | Half of the voters are killed, as the old containers of a deploy, and DNS drops them. | fleet with one DNS name | kept | until a few seconds after DNS has dropped them |
-//! | The same for most voters, in a deploy or with `trust_dns=true`. | fleet with one DNS name | Writes that no survivor had received are lost, with a report. | the same |
+//! | Half of the voters are killed, as the old containers of a deploy, and DNS drops them. | fleet with one trusted DNS name | kept | until a few seconds after DNS has dropped them |
+//! | The same for most voters, in a deploy or with `trust_dns=true`. | fleet with one trusted DNS name | Writes that no survivor had received are lost, with a report. | the same |
 //! | Most voters are gone for good, and their deaths cannot be proven. | any | Writes that the chosen survivor had not received are lost. | until `quorate recover` |
 //! | Most voters are gone or unreachable, with `lost_majority=continue`. | no data folders | as in the previous row. After a partition, one side's conflicting writes are moved to a file. | for `lost_majority_after` |
 //!
@@ -121,20 +121,20 @@
 //!
 //! | fault | set-up | acknowledged writes | writes stop |
 //! |---|---|---|---|
-//! | All processes stop or are killed, and the machines stay up. | one machine | kept for `keep_state`, if the state has at most 1 GiB | until a process starts |
-//! | The same. | fleet | the same | until the machines with the newest copy are back |
+//! | All processes stop or are killed, and the machines stay up. | one machine | kept | until a process starts |
+//! | The same. | fleet | kept | until most voters are back if they stopped in order, and otherwise until all are |
 //! | The same, or the machines reboot. | memory only | all lost | until a new cluster has formed |
-//! | All containers are removed before new ones run. | fleet | all lost | until a new cluster has formed |
-//! | After all processes have stopped, the machine with the newest copy does not return. | fleet | The fleet goes back to the newest copy that it can reach, and reports that. | for `keep_state`, or until `quorate recover` |
+//! | All containers are removed before new ones run. | fleet without volumes | all lost | until a new cluster has formed |
+//! | After all processes have stopped, the machine with the newest copy does not return. | fleet | Writes that only that machine has are lost. | until `quorate recover` |
 //! | All processes stall, lose the network or are starved of CPU. | any | kept, and so are the sessions | until a few seconds after that ends |
-//! | All machines reboot or lose power. | one machine, fleet | kept only if they had reached a disk, and the system keeps temporary files. Otherwise the state goes back to an older copy, or is lost. | as when all processes are killed |
+//! | All machines reboot or lose power. | one machine, fleet | kept, except that a power cut can lose the last second, which is reported | as when all processes are killed |
 //! | All processes are killed, or all machines lose power. | data folders | kept | until a majority is back |
 //!
 //! ## Disks fail
 //!
 //! | fault | set-up | acknowledged writes | writes stop |
 //! |---|---|---|---|
-//! | The temporary folder's disk is full. | one machine, fleet | kept. If most voters are killed before there is space again, the cluster goes back to what its journals have, and reports that. | not at all |
+//! | The state folder's disk is full. | one machine, fleet | kept. If most voters are killed before there is space again, the cluster goes back to what its journals have, and reports that. | not at all |
 //! | A disk is full, fails or is damaged. | data folders | kept by the other voters; that node stops | as when that node dies |
 //!
 //! ## Several faults at once
@@ -142,19 +142,19 @@
 //! | fault | set-up | acknowledged writes | writes stop |
 //! |---|---|---|---|
 //! | All replicas get SIGTERM, while all other nodes are stalled or unreachable. | fleet | kept in the journals. The replicas wait for a node that DNS still lists. If they exit without a successor, the state is lost when their folders are. | until a node returns |
-//! | A process restarts on a machine that cannot reach the others. | fleet | kept | on that machine, until the partition ends. After `keep_state` it serves its own copy, as one side of a split. |
-//! | A machine without any state starts, and can reach no other. | fleet, data folders | kept. It starts a second cluster only if most seeds refuse its packets, or after `bootstrap_wait`. Its own writes are later merged or saved to a file. | on that machine, until it reaches the others |
-//! | Half of the voters or more lose their temporary folders, while a seed does not answer. | fleet | kept if any machine still has them | until that seed answers, since it may have the newest state; at most for `keep_state`, or until `quorate recover` |
-//! | Every seed loses its temporary folder, while a machine with a copy is unreachable. | fleet | kept if that machine has them. Until the partition ends, the seeds serve an empty state, and after 20 s so do nodes that cannot take a copy. Their writes are then merged or saved to a file. | on that machine, until the partition ends |
+//! | A process restarts on a machine that cannot reach the others. | fleet | kept | on that machine, until the partition ends |
+//! | A machine without any state starts, and can reach no other. | fleet, data folders | kept. It starts a second cluster only after `quorate recover` or `bootstrap_wait`. Its own writes are later merged or saved to a file. | on that machine, until it reaches the others |
+//! | Half of the voters or more lose their state folders, while a seed does not answer. | fleet | kept if any machine still has them | until that seed answers, since it may have the newest state, or until `quorate recover` |
+//! | Every seed loses its state folder, while a machine with a copy is unreachable. | fleet | kept if that machine has them. Until the partition ends, the seeds serve an empty state, and after 20 s so do nodes that cannot take a copy. Their writes are then merged or saved to a file. | on that machine, until the partition ends |
 //!
 //! # Assumptions
 //!
 //! | assumption | if it does not hold |
 //! |---|---|
-//! | With data folders, a disk keeps what it has synced. | A power cut can lose acknowledged writes. |
+//! | A disk keeps what it has synced. | A power cut can lose acknowledged writes. |
 //! | The folder with the lock files is on a local disk, and no two running machines share both a host name and an IP address. | A running node can be taken for dead, which can split the cluster. |
 //! | When all voters of one machine die, its folder can be written, and no survivor there runs release 0.6 or older. | A survivor that stalls and a new process can both continue, and one of them loses the writes that it has acknowledged since. |
-//! | No firewall rejects packets on behalf of a machine that runs a node. | A machine without state takes the others for stopped, and starts a second cluster. |
+//! | The machines that `quorate recover` has given up are reset before they start again. | Out of reach of the recovered cluster, they serve their old state, and those writes are later moved to a file. |
 //! | If any machine has the fleet's state, the seeds include such a machine. | Machines without the state start a second cluster. One of the two yields when they meet. |
 //! | The last copy of a write is not on an unreachable replica that has no vote. For that to happen, all voters must die within a heartbeat of the write, and the only voter that had applied it must also lose its folder. | The fleet continues without that write. |
 //!

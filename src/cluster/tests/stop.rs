@@ -1,7 +1,4 @@
-//! Tests that a node which has stopped answers no read, keeps no caller waiting, and saves no
-//! damaged state.
-
-use std::panic::{AssertUnwindSafe, catch_unwind};
+//! Tests that a node which has stopped answers no read, and keeps no caller waiting.
 
 use super::lease::{acquire_lease, address_of, group, leads};
 use super::*;

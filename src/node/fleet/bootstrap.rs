@@ -438,10 +438,15 @@ impl JoinLoop<'_> {
         table.silent().filter(move |(address, seed)| !is_own(address, *seed))
     }
 
+    /// Returns `true` if `bootstrap_wait` can end the wait. A node that reaches no seed may be cut off.
+    fn may_time_out(&self, table: &SeedTable) -> bool {
+        self.mode != BootstrapMode::Any || has_seed(table)
+    }
+
     /// Returns the seeds that may have the fleet's state, and keep this node from beginning empty.
     fn unanswered(&self, table: &SeedTable) -> Vec<String> {
         let waited = self.started.elapsed();
-        let limit = self.fleet.hosting().bootstrap_wait;
+        let limit = self.fleet.hosting().bootstrap_wait.filter(|_| self.may_time_out(table));
         if self.mode == BootstrapMode::Join || limit.is_some_and(|it| waited >= it) {
             return Vec::new();
         }
@@ -464,13 +469,15 @@ impl JoinLoop<'_> {
     fn seed_wait(&self, table: &SeedTable) -> Option<String> {
         let mut seeds = self.unanswered(table);
         seeds.truncate(NAMED_MAX);
-        let remedy = if self.mode == BootstrapMode::Any {
-            "run `quorate recover`, or set QUORATE_BOOTSTRAP_WAIT=10s"
-        } else {
-            "set QUORATE_BOOTSTRAP_WAIT=10s"
+        let remedy = match (self.mode == BootstrapMode::Any, self.may_time_out(table)) {
+            (true, true) => {
+                "run `quorate recover`, or set QUORATE_BOOTSTRAP_WAIT=10s for one start"
+            }
+            (true, false) => "run `quorate recover`",
+            (false, _) => "set QUORATE_BOOTSTRAP_WAIT=10s for one start",
         };
         (!seeds.is_empty()).then(|| format!(
-            "waiting for {}, which may have the fleet's state: start a node there, or mend the network. To begin an empty cluster without that, {remedy} for one start",
+            "waiting for {}, which may have the fleet's state: start a node there, or mend the network. To begin an empty cluster without that, {remedy}",
             seeds.join(", ")
         ))
     }

@@ -48,11 +48,11 @@
 //! publishes addresses which are not ready, unless a pod is deleted by force. For Railway, Render
 //! and Fly.io they are taken from the documentation, and have not been observed. **They do not hold
 //! where a partition changes DNS**, as with Consul's health checks or Docker Swarm, or where the
-//! records are edited by hand. Set `trust_dns=false` in the URL there, which turns the mechanism
-//! off.
+//! records are edited by hand. So the mechanism is off by default, except with the private name of
+//! one of those three platforms. `trust_dns=deploys` in the URL turns it on.
 //!
 //! If the assumptions are violated, both sides of a partition can serve until it ends. One side
-//! then yields, and `merge.rs` merges its changes, which can lose conflicting writes. By default,
+//! then yields, and `merge.rs` merges its changes, which can lose conflicting writes. With `deploys`,
 //! that can happen only within ten minutes of a deploy or a scale-out, while two deployments share
 //! the votes, or with at most two voters. With `trust_dns=true` it can happen at any time.
 //!

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | begins a new cluster | is its first state. Other nodes leave the bootstrap to this one. |
 //! | joins a cluster that has begun since the node started | is merged into it |
-//! | joins an older cluster | is merged too, unless only a developer has used it; it then stays where it is |
+//! | joins an older cluster | is merged too if it is a production server's, and otherwise stays where it is |
 //!
 //! Invariants: the former state never lets a node begin a cluster that it could not begin empty, and
 //! never replaces a running cluster's.
@@ -13,7 +13,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use quorate_base::ids::FormationId;
 use quorate_cluster::{Candidate, DivergedState, Error, Origin};
 use quorate_data::keyspace::Keyspace;
@@ -28,7 +28,7 @@ pub(crate) struct FormerState {
     pub(crate) state: (u64, Keyspace),
     pub(crate) formation: FormationId,
     pub(crate) folder: PathBuf,
-    /// Whether the cluster has served in earnest.
+    /// Whether the cluster has served in earnest, and this process runs in production.
     pub(crate) is_deployed: bool,
     /// Deletes its files.
     pub(crate) remove: BoxFuture<'static, ()>,
@@ -84,7 +84,7 @@ pub(super) fn merge_after_join(node: &Node) {
     if !former.is_deployed && founded_at < node.0.started.as_millis() {
         let folder = former.folder.display();
         return tracing::warn!(
-            "this process has joined an existing fleet, and does not use the state that its machine has in {folder}"
+            "this process has joined an existing fleet, and does not use the state that its machine has in {folder}. `quorate reset {folder}` deletes that"
         );
     }
     let merging = node.clone();
@@ -97,6 +97,10 @@ pub(super) fn merge_after_join(node: &Node) {
         let state =
             DivergedState { formation, applied, since: 0, is_replaced: false, keyspace, _guard };
         Box::pin(merge::merge(&merging, &state)).await;
-        remove.await;
+        // Otherwise the files stay, and the marker of the merge keeps the next start from repeating it.
+        let machine = merging.fleet().machine.as_ref();
+        if OptionFuture::from(machine.map(|it| it.keep_copy(&merging))).await != Some(false) {
+            remove.await;
+        }
     });
 }

@@ -101,6 +101,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     fn store_options(&self) -> StoreOptions;
 
+    /// Puts the node's present state on this machine's disk. Returns `true` on success.
+    fn keep_copy<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, bool>;
+
     /// Called once the node is in sync, before it serves.
     fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()>;
 }

@@ -278,6 +278,13 @@ impl Machine for FleetMachine {
         self.store_options
     }
 
+    fn keep_copy<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let Some(journal) = self.journal.get() else { return false };
+            node.consensus().is_durable() || journal.keep_copy(node).await
+        })
+    }
+
     fn admit<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Some(journal) = self.journal.get() else { return };

@@ -4,9 +4,10 @@
 //! Invariants: one process of the machine takes the state along, and its node starts before any
 //! other; the files are removed only when the new cluster has the state.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::FutureExt;
+use quorate_base::ids::FormationId;
 use quorate_base::time::timeouts;
 use quorate_data::keyspace::Limits;
 use quorate_disk::locks::{LockGuard, Share};
@@ -18,7 +19,7 @@ use super::copies::StoredCopies;
 use super::seat::Seat;
 use crate::node::Config;
 use crate::node::config::Platform;
-use crate::node::fleet::FormerState;
+use crate::node::fleet::{FormerState, fnv1a};
 
 /// Says that the cluster has served in earnest, and not only a developer.
 const DEPLOYED_NOTE: &str = "deployed";
@@ -78,16 +79,27 @@ pub(super) async fn load(
     let newest = StoredCopies::new(dir.clone(), locks, keep_state).load_newest(limits).await?;
     newest.loss.iter().for_each(|text| tracing::error!("{text}"));
     let folder = dir.path().to_owned();
+    let formation = if newest.formation.is_some() { newest.formation } else { stand_in(&dir) };
+    // Release 0.8.0 wrote no note.
+    let is_deployed = is_production && (is_deployed || dir.earlier().is_some());
     let remove = async move {
         dir.remove_state().await;
         drop((lock, seat));
     };
     let state = newest.state.map(|state| FormerState {
         state: state.into_parts(),
-        formation: newest.formation,
+        formation,
         folder,
         is_deployed,
         remove: remove.boxed(),
     });
     Ok(Found { state, _turn: Some(turn) })
+}
+
+/// Returns a formation for the file `state`, which names none. A merge tells states apart by it.
+fn stand_in(dir: &ClusterDir) -> FormationId {
+    let saved_at =
+        dir.saved_state(Duration::MAX).and_then(|it| it.metadata().ok()?.modified().ok());
+    let saved_at = saved_at.and_then(|it| it.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    FormationId::first(fnv1a(&saved_at.as_nanos().to_string()))
 }

@@ -144,6 +144,8 @@ pub(super) struct JournalWriter {
     /// The last record that was written.
     record: Record,
     pub(super) has_base: bool,
+    /// Set after a failed sync, because the system may drop the pages that it could not write.
+    pub(super) may_have_gap: bool,
 }
 
 impl JournalWriter {
@@ -162,6 +164,7 @@ impl JournalWriter {
             backlog: VecDeque::new(),
             record: record.clone(),
             has_base: false,
+            may_have_gap: false,
         })
     }
 

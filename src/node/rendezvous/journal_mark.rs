@@ -81,6 +81,17 @@ impl ClusterDir {
         })
     }
 
+    /// Takes back the mark of an orderly stop, because this machine could not record what has
+    /// happened since. This works on a full disk.
+    pub(super) fn reopen_mark(&self, node: NodeId) {
+        if self.mark_of(node) == Some(Mark::Synced) {
+            let file = File::options().write(true).open(self.file(&file_name(node)));
+            if let Err(error) = file.and_then(|it| it.set_len(Mark::Current as u64)) {
+                tracing::warn!(%error, "cannot mark an earlier journal as outdated");
+            }
+        }
+    }
+
     /// Returns the free space on the folder's disk, or `None` if it is unknown.
     pub(super) fn free_bytes(&self) -> Option<u64> {
         #[cfg(unix)]

@@ -15,6 +15,7 @@ use quorate_cluster::CopyMode;
 use super::announcement::{Keeping, announce};
 use super::cluster_dir::{ClusterDir, Scope};
 use super::former::{self, Found};
+use super::refusals::OtherSecrets;
 use super::seat::Seat;
 use super::secrets::FleetFolder;
 use super::server::Server;
@@ -88,7 +89,7 @@ impl Options {
         if keep_state.is_zero() {
             return Ok(self.announced(Node::start(config).await?, Keeping::Nowhere));
         }
-        if config.node.data_dir.is_some() {
+        if config.node.data_dir.is_some() && !self.has_fleet_journals(&config)? {
             return self.begin_with_data_folder(config).await;
         }
         let root = self.root()?;
@@ -111,10 +112,25 @@ impl Options {
         self.begin_in(&root, seat, config).await
     }
 
+    /// Returns `true` if this machine has journals of the fleet that `config` describes. A node that
+    /// has since got a data folder must still report them.
+    fn has_fleet_journals(&self, config: &Config) -> Result<bool, Error> {
+        if !config.can_be_joined() {
+            return Ok(false);
+        }
+        let tags = fleet::tags(config)?;
+        let is_ours = |dir: &ClusterDir| {
+            dir.cluster().as_ref() == Some(&config.cluster.id)
+                && dir.tags().iter().any(|tag| tags.contains(tag))
+                && dir.has_state(self.age_max())
+        };
+        Ok(self.locate_root().is_ok_and(|root| root.cluster_dirs().iter().any(is_ours)))
+    }
+
     /// Starts a node that has a data folder and no URL, and so needs no folder on the machine.
     async fn begin_with_data_folder(&self, config: Config) -> Result<Node, Error> {
         let mut former = Found::default();
-        if let Ok(root) = self.root.clone().map_or_else(Root::locate, Ok) {
+        if let Ok(root) = self.locate_root() {
             former = self.load_former(&root, &config, &config.cluster.id, self.age_max()).await?;
         }
         let footing = Footing { former: former.state.take(), ..Footing::new(CopyMode::Always) };
@@ -142,9 +158,9 @@ impl Options {
         keep_state: Duration,
     ) -> Result<(FleetFolder, Found), Error> {
         let tags = fleet::tags(config)?;
-        let folder = FleetFolder::open(root, &config.cluster.id, &tags, keep_state).await?;
+        let mut folder = FleetFolder::open(root, &config.cluster.id, &tags, keep_state).await?;
         if !self.is_test && config.node.restore.is_none() && config.node.data_dir.is_none() {
-            refusals::refuse_other_secret(&folder, keep_state)?;
+            folder.other_secrets = OtherSecrets::check(root, &folder.seat.dir, keep_state)?;
         }
         refusals::note_name(&folder.seat.dir, given_name)?;
         Ok((folder, self.load_former(root, config, given_name, keep_state).await?))
@@ -184,13 +200,16 @@ impl Options {
         former::load(seat, config, keep_state).boxed().await
     }
 
-    fn root(&self) -> Result<Root, Error> {
+    fn locate_root(&self) -> Result<Root, Error> {
         match &self.root {
-            Some(root) => root.clone(),
-            None if self.is_test => Root::for_tests()?,
-            None => Root::locate()?,
+            Some(root) => Ok(root.clone()),
+            None if self.is_test => Root::for_tests(),
+            None => Root::locate(),
         }
-        .create()
+    }
+
+    fn root(&self) -> Result<Root, Error> {
+        self.locate_root()?.create()
     }
 
     fn age_max(&self) -> Duration {

@@ -77,9 +77,10 @@ impl Project {
         if let Some(owner) = self.rival(seat, is_deployed) {
             let cluster = dir.name();
             return Err(Error::refusal(format!(
-                "the cluster '{cluster}' on this machine belongs to the project {}, and this is the project {}. Give each its own cluster name. If they belong together, give both the option `project` with the name of the first. If the other one is gone, delete its data with `quorate reset --cluster {cluster}`",
+                "the cluster '{cluster}' on this machine belongs to the project {}, and this is the project {}. Give each its own cluster name. If they belong together, give both the option `project` with the name of the first. If the other one is gone, delete its data with `quorate reset {}`",
                 owner.describe(),
-                self.describe()
+                self.describe(),
+                dir.path().display()
             )));
         }
         dir.set_note(PROJECT_NOTE, serde_json::to_string(self).ok().as_deref())

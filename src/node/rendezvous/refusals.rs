@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use quorate_base::ids::Label;
+use quorate_base::time::timeouts;
 use quorate_base::variables;
 
 use super::Error;
 use super::cluster_dir::{ClusterDir, Scope};
 use super::root::Root;
-use super::secrets::FleetFolder;
+use crate::node::Node;
 
 const ONE_MACHINE_VARIABLE: &str = "QUORATE_ONE_MACHINE";
 /// Followed by a name, says that processes which call their cluster so have run in this fleet.
@@ -70,12 +71,54 @@ pub(super) fn refuse_beside_fleet(root: &Root, name: &Label) -> Result<(), Error
     )))
 }
 
-/// Fails if the machine's only state of this cluster is under another secret.
-pub(super) fn refuse_other_secret(folder: &FleetFolder, keep_state: Duration) -> Result<(), Error> {
-    let is_new = !folder.seat.was_in_use && !folder.seat.dir.has_records(keep_state);
-    let Some(other) = folder.abandoned.as_ref().filter(|_| is_new) else { return Ok(()) };
-    let other = other.path().display();
-    Err(Error::refusal(format!(
-        "this machine has a state of this cluster under another secret. To keep it, start with both secrets, as in quorate://NEW,OLD@... If this is another fleet, give it another name, or delete that state with `quorate reset {other}`"
-    )))
+/// The states that a machine has under other secrets, for a fleet that is new there.
+#[derive(Debug, Default)]
+pub(super) struct OtherSecrets {
+    dirs: Vec<ClusterDir>,
+    keep_state: Duration,
+}
+
+impl OtherSecrets {
+    /// Fails if `own` is new, and its cluster has a state under another secret that nobody serves.
+    pub(super) fn check(
+        root: &Root,
+        own: &ClusterDir,
+        keep_state: Duration,
+    ) -> Result<Self, Error> {
+        if own.has_records(keep_state) {
+            return Ok(Self::default());
+        }
+        let mut dirs = root.cluster_dirs();
+        dirs.retain(|it| it.scope() == Scope::Fleet && it.cluster() == own.cluster());
+        dirs.retain(|it| it.name() != own.name());
+        let others = Self { dirs, keep_state };
+        others.objection().map_or(Ok(others), |text| Err(Error::refusal(text)))
+    }
+
+    fn objection(&self) -> Option<String> {
+        let is_served =
+            |name: &str| self.dirs.iter().any(|it| it.name() == name && it.has_processes());
+        let is_left = |it: &&ClusterDir| !is_served(it.name()) && it.has_state(self.keep_state);
+        let other = self.dirs.iter().find(is_left)?.path().display();
+        Some(format!(
+            "this machine has a state of this cluster under another secret. To keep it, start with both secrets, as in quorate://NEW,OLD@... If this is another fleet, give it another name, or delete that state with `quorate reset {other}`"
+        ))
+    }
+
+    /// Stops `node` if their processes end while it has no cluster. It was then their replacement,
+    /// and has waited for their port.
+    pub(super) fn watch(self, node: &Node) {
+        if self.dirs.is_empty() {
+            return;
+        }
+        let node = node.clone();
+        node.clone().spawn_until_end("other secrets", async move {
+            while !node.consensus().has_leader() {
+                if let Some(text) = self.objection() {
+                    return node.fail(&text);
+                }
+                tokio::time::sleep(timeouts::RETRY_INTERVAL).await;
+            }
+        });
+    }
 }

@@ -56,11 +56,11 @@ impl Root {
 
     /// Returns the folder for the clusters of tests, which no other process takes over.
     pub(super) fn for_tests() -> Result<Self, Error> {
-        if let Some(chosen) = Self::chosen() {
-            return Ok(chosen);
+        let parent = Self::chosen().map_or_else(Place::default_folder, |it| Ok(it.path))?;
+        if variables::get(variables::TEST_FOLDER).is_some() {
+            return Ok(Self::at(&parent));
         }
-        let temporary = Folder::open(&Place::default_folder()?)?;
-        Ok(Self::at(&temporary.path().join(TESTS_FOLDER)))
+        Ok(Self::at(&Folder::open(&parent)?.path().join(TESTS_FOLDER)))
     }
 
     const fn temporary(path: PathBuf) -> Self {

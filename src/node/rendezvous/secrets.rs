@@ -14,6 +14,7 @@ use quorate_disk::locks::{Folder, Share};
 
 use super::Error;
 use super::cluster_dir::{ClusterDir, Scope};
+use super::refusals::OtherSecrets;
 use super::root::Root;
 use super::seat::{self, Seat};
 use crate::node::Node;
@@ -41,8 +42,7 @@ pub(super) struct FleetFolder {
     pub(super) seat: Seat,
     /// The tag files that link this process's secrets to the folder.
     links: Vec<String>,
-    /// Another folder of the cluster's name, with a state that no process uses.
-    pub(super) abandoned: Option<ClusterDir>,
+    pub(super) other_secrets: OtherSecrets,
 }
 
 impl FleetFolder {
@@ -80,14 +80,13 @@ impl FleetFolder {
         let links = tags.iter().filter(|tag| seat.dir.first_tag() != Some(tag)).map(link);
         let links: Vec<_> = links.collect();
         write_links(&seat.dir, &links)?;
-        let is_in_use = |name| others.iter().any(|it| it.name() == name && it.has_processes());
-        let abandoned = others.iter().find(|it| it.has_state(keep_state) && !is_in_use(it.name()));
-        Ok(Self { abandoned: abandoned.cloned(), seat, links })
+        Ok(Self { seat, links, other_secrets: OtherSecrets::default() })
     }
 
     /// Keeps the seat and maintains the links until the node ends.
     pub(super) fn keep_for(self, node: &Node) {
-        let Self { seat, links, .. } = self;
+        let Self { seat, links, other_secrets } = self;
+        other_secrets.watch(node);
         let dir = seat.dir.clone();
         seat.keep_for(node);
         if links.is_empty() {

@@ -95,7 +95,8 @@ impl Server<'_> {
             let Some((address, dir)) = fixed.zip(dirs.first()) else { return Ok(None) };
             if Instant::now() >= deadline {
                 return Err(Error::Address(format!(
-                    "the server for the Redis port {address} is already running, with its state in {}. Stop it, or choose another address",
+                    "the server that has the state of the Redis port {address} is already running, at {}, with that state in {}. Stop it, or choose another address",
+                    identity_of(dir).addresses.first().copied().flatten().unwrap_or(address),
                     dir.path().display()
                 )));
             }
@@ -111,7 +112,9 @@ impl Server<'_> {
         } else if identity.addresses.iter().flatten().any(|it| Some(it.port()) == port) {
             Some(Fit::Port)
         } else {
-            (identity.working_directory == working_directory()).then_some(Fit::WorkingDirectory)
+            // All services have the root as theirs.
+            let own = working_directory();
+            (own != "/" && identity.working_directory == own).then_some(Fit::WorkingDirectory)
         }
     }
 

@@ -132,7 +132,7 @@ impl Startup<'_> {
                 return self.join(&members).await;
             }
         }
-        // The holder of the entry lock may be the last member, which saves the state.
+        // The holder of the entry lock may be the last member, which syncs its journal.
         if let Some(_startup_lock) = self.dir.startup_lock(Share::Alone)?
             && let Some(_entry_lock) = self.dir.entry_lock()?
             && self.members()?.is_empty()

@@ -8,12 +8,14 @@
 //! thread's values depend only on the seed and on its own earlier calls, never on other threads or
 //! programs. Calls to one symbol do not affect the results of another.
 //!
-//! It also overrides `write`, so that [`set_disk_full`] reaches code that uses real files.
+//! It also overrides `write`, `fsync` and `fdatasync`, so that [`set_disk_full`] and [`watch_syncs`]
+//! reach code that uses real files.
 #![cfg(target_os = "linux")]
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_long, c_void};
 use std::ptr::null_mut;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -21,6 +23,8 @@ use std::time::Duration;
 static DEFAULT_STATE: AtomicU64 = AtomicU64::new(0);
 
 static IS_DISK_FULL: AtomicBool = AtomicBool::new(false);
+
+static SYNC_WATCHER: OnceLock<fn(c_int)> = OnceLock::new();
 
 /// Separates the random stream of `syscall` from that of `getrandom`.
 const SYSCALL_SALT: u64 = 0x6a09_e667_f3bc_c908;
@@ -52,6 +56,11 @@ pub fn set_clocks(wall: Duration, monotonic: Duration) {
 /// output and standard error are exempt.
 pub fn set_disk_full(is_full: bool) {
     IS_DISK_FULL.store(is_full, Ordering::SeqCst);
+}
+
+/// Passes the descriptor of every later sync to `watcher`, on the thread that syncs.
+pub fn watch_syncs(watcher: fn(c_int)) {
+    SYNC_WATCHER.get_or_init(|| watcher);
 }
 
 /// SplitMix64's output function (Steele, Lea, Flood 2014).
@@ -188,6 +197,27 @@ pub unsafe extern "C" fn write(descriptor: c_int, buffer: *const c_void, length:
     let written =
         unsafe { real_syscall()(libc::SYS_write, c_long::from(descriptor), buffer, length) };
     isize::try_from(written).unwrap_or(-1)
+}
+
+#[expect(unsafe_code, reason = "a C function is called")]
+fn sync(number: c_long, descriptor: c_int) -> c_int {
+    SYNC_WATCHER.get().inspect(|watcher| watcher(descriptor));
+    // SAFETY: neither call reads or writes memory.
+    c_int::try_from(unsafe { real_syscall()(number, c_long::from(descriptor)) }).unwrap_or(-1)
+}
+
+/// Syncs a file as fsync(2) does.
+#[expect(unsafe_code, reason = "a C symbol is defined")]
+#[unsafe(no_mangle)]
+pub extern "C" fn fsync(descriptor: c_int) -> c_int {
+    sync(libc::SYS_fsync, descriptor)
+}
+
+/// Syncs a file as fdatasync(2) does.
+#[expect(unsafe_code, reason = "a C symbol is defined")]
+#[unsafe(no_mangle)]
+pub extern "C" fn fdatasync(descriptor: c_int) -> c_int {
+    sync(libc::SYS_fdatasync, descriptor)
 }
 
 /// Forwards to syscall(2), except for getrandom(2) once seeded. The C function is variadic, but

@@ -50,7 +50,7 @@ impl Process {
     /// # Errors
     /// When the program cannot be started.
     pub fn start(name: &str, mut command: Command, folder: &Path) -> Outcome<Self> {
-        command.stdin(Stdio::null());
+        command.stdin(Stdio::null()).env("XDG_STATE_HOME", folder.join(format!("{name}.state")));
         command.stdout(File::create(folder.join(format!("{name}.out")))?);
         command.stderr(File::create(folder.join(format!("{name}.log")))?);
         let child = command.spawn().map_err(|error| {

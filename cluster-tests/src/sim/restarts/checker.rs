@@ -11,6 +11,9 @@ use super::excuses::{self, Excuse};
 use super::machines::SLOTS;
 use super::store::Takes;
 
+/// How much a power cut may cost.
+const SYNC_TIME: Duration = Duration::from_secs(1);
+
 /// A part of the state. The number is that of the round that wrote it, except for the counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Item {
@@ -61,12 +64,15 @@ pub(super) struct Voters {
 pub(super) struct Write {
     pub(super) item: Item,
     pub(super) round: Round,
-    pub(super) copies: BTreeSet<Holder>,
+    /// The known copies, each with the time at which it was first seen.
+    pub(super) copies: BTreeMap<Holder, Duration>,
     pub(super) voters: Voters,
     /// Whether any folder was lost since the write, other than that of a pod that left in order.
     pub(super) any_folder_lost: bool,
     /// Whether a voter's disk was full when the write was acknowledged.
     pub(super) was_disk_full: bool,
+    /// Whether a machine lost its power within a second of the write.
+    pub(super) was_power_cut: bool,
     pub(super) is_delete: bool,
     pub(super) time: Duration,
     acknowledged: u64,
@@ -75,12 +81,9 @@ pub(super) struct Write {
 /// Tracks acknowledged writes and their copies, and checks reads against them.
 #[derive(Debug, Default)]
 pub(super) struct Checker {
-    pub(super) uses_dns: bool,
-    /// The machine that is not a seed.
-    pub(super) worker: Option<usize>,
     /// The machines that have served the fleet's state since their folders were empty.
     pub(super) established: BTreeSet<usize>,
-    /// Empty machines that have run without reaching an established one.
+    /// Empty machines to which every listed address has answered that it is empty too.
     pub(super) alone: BTreeSet<usize>,
     /// The items for which a delete was sent.
     pub(super) delete_sent: BTreeSet<Item>,
@@ -140,7 +143,7 @@ impl Checker {
                 excuse => self.excused.extend(excuse.flatten()),
             }
         }
-        let (copies, acknowledged) = (BTreeSet::from_iter(round.holder), self.clock);
+        let copies = BTreeMap::from_iter(round.holder.map(|it| (it, self.takes.now)));
         let voters = self.voters.get(&round.process).cloned().unwrap_or_default();
         let was_disk_full = voters.running.iter().any(|it| self.full_disks.contains(&(it / SLOTS)));
         self.writes.push(Write {
@@ -150,9 +153,10 @@ impl Checker {
             voters,
             any_folder_lost: false,
             was_disk_full,
+            was_power_cut: false,
             is_delete,
             time: self.takes.now,
-            acknowledged,
+            acknowledged: self.clock,
         });
     }
 
@@ -172,6 +176,15 @@ impl Checker {
                     voters.running.remove(&process);
                 }
             }
+        }
+    }
+
+    /// Records that `machine` has lost its power, and with it the copies that were not synced yet.
+    pub(super) fn lose_last_second(&mut self, machine: usize) {
+        let is_recent = |time: Duration| self.takes.now < time + SYNC_TIME;
+        for write in &mut self.writes {
+            write.copies.retain(|it, since| *it != Holder::Machine(machine) || !is_recent(*since));
+            write.was_power_cut |= is_recent(write.time);
         }
     }
 
@@ -216,7 +229,9 @@ impl Checker {
         for write in
             self.writes.iter_mut().filter(|it| it.acknowledged < round.number && is_visible(it))
         {
-            write.copies.extend(round.holder);
+            if let Some(holder) = round.holder {
+                write.copies.entry(holder).or_insert(self.takes.now);
+            }
         }
         if !errors.is_empty() {
             let texts = errors.iter().map(|(kind, items)| {

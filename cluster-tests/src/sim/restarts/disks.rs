@@ -46,7 +46,8 @@ impl Plan {
     pub(super) fn with_full_disks(mut self, rng: &mut Rng) -> Self {
         let formed = self.steps.iter().position(|step| *step == Step::Write).unwrap_or(0);
         let from = formed + rng.below(self.steps.len() - formed);
-        let starts = |step: &Step| matches!(step, Step::Start(_) | Step::Role(_));
+        let starts =
+            |step: &Step| matches!(step, Step::Start(_) | Step::StartWithout(..) | Step::Role(_));
         let room = self.steps[from..].iter().take_while(|step| !starts(step)).count();
         let to = from + if odds(rng, 50) { room } else { rng.below(room + 1) };
         let is_all = odds(rng, 50);
@@ -128,9 +129,8 @@ impl Fleet {
         if !checker.writes.iter().any(|it| it.round.is_isolated) {
             return;
         }
-        let list = |path| fs::read_dir(path).into_iter().flatten().flatten();
-        let clusters = (0..self.plan.machines).flat_map(|it| list(self.folder(it).join("meet")));
-        for file in clusters.flat_map(|cluster| list(cluster.path())) {
+        let clusters = (0..self.plan.machines).flat_map(|it| self.cluster_folders(it));
+        for file in clusters.flat_map(fs::read_dir).flatten().flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
             if name.starts_with("split-")
                 && let Ok(bytes) = fs::read(file.path())

@@ -1,5 +1,6 @@
 //! The exceptions to the durability guarantee that the checker accepts, and their conditions.
 //!
+//! Each is a loss that a Redis with its defaults has in the same event, or a wait that loses nothing.
 //! Conditions depend only on what clients and operators see, and on machine faults.
 
 use super::checker::{Checker, Item, Write};
@@ -14,10 +15,10 @@ pub(super) enum Excuse {
     /// The same, but a voter's disk was full when the write was acknowledged, and the processes
     /// ended before they could journal it. A node must report that the fleet has gone back.
     DiskFull,
-    /// A machine serves an empty state because it cannot distinguish its start from the fleet's
-    /// first. It never stored the fleet's state, it reached no machine that has it, and most of
-    /// its seeds answered or refused its packets. Its URL lists addresses, or a name that lists no
-    /// such machine. The fleet's state must still win in full.
+    /// The same, but a machine lost its power within a second of the write.
+    LastSecond,
+    /// A machine serves an empty state because every listed machine has lost its disk, and has
+    /// answered that. The state is left only on an unlisted one, and must still win in full.
     EmptyMachineAlone,
     /// A write to an isolated empty machine conflicts with the fleet's state, and a file has it.
     /// That covers the counter, the setting, and the deletion of a key. New keys, users, functions
@@ -33,8 +34,7 @@ pub(super) enum Excuse {
     /// The fleet waits for `recover` because a machine has lost its folder while the URL still
     /// lists the address of a removed one. Only the lost folder could show that the removed machine
     /// never came back and took writes, as it does in the plan `silent-seed-has-the-newest-state`.
-    /// The same holds if half of the voters end on full disks, and a machine without state waits
-    /// for `bootstrap_wait` beside such addresses. This excuses no loss.
+    /// The same holds if half of the voters end on full disks. This excuses no loss.
     RemovedSeedStillListed,
     /// A node with a data folder stops after `recover` at another node, because only the operator
     /// may discard a data folder. It is started again with an empty one.
@@ -58,6 +58,8 @@ pub(super) fn for_loss(checker: &Checker, write: &Write) -> Option<Excuse> {
         Some(Excuse::EveryCopyDestroyed)
     } else if is_destroyed && write.was_disk_full {
         Some(Excuse::DiskFull)
+    } else if is_destroyed && write.was_power_cut {
+        Some(Excuse::LastSecond)
     } else {
         (write.round.is_isolated && is_set_aside(checker, write))
             .then_some(Excuse::SetAsideAfterYielding)
@@ -78,11 +80,8 @@ fn is_set_aside(checker: &Checker, write: &Write) -> bool {
 
 /// Returns the excuse for a machine that serves nothing of the fleet's state.
 pub(super) fn for_empty_state(checker: &Checker, machine: usize) -> Option<Excuse> {
-    let is_listed = |machine: &usize| checker.uses_dns && checker.worker != Some(*machine);
-    (!checker.takes.has_store
-        && !checker.established.iter().any(is_listed)
-        && checker.alone.contains(&machine))
-    .then_some(Excuse::EmptyMachineAlone)
+    (!checker.takes.has_store && checker.alone.contains(&machine))
+        .then_some(Excuse::EmptyMachineAlone)
 }
 
 /// Returns the excuse for a wait after a machine has lost its folders.

@@ -21,10 +21,10 @@ use tokio::sync::watch;
 use super::checker::{Holder, SharedChecker};
 use super::excuses::{self, Excuse};
 use super::light::RoleLog;
-use super::plan::Plan;
+use super::plan::{Plan, Step};
 use super::pods::LOG_BYTES;
 use super::store::Store;
-use super::surroundings;
+use super::{power, surroundings};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::rng::Rng;
 use crate::sim::host::{EPOCH, Host};
@@ -50,8 +50,9 @@ pub(super) struct Fleet {
     /// The machines that have been started and not removed.
     pub(super) present: watch::Sender<BTreeSet<usize>>,
     pub(super) surroundings: surroundings::Shared,
-    /// Whether an operator has added `bootstrap_wait` to the URL.
-    pub(super) has_bootstrap_wait: bool,
+    /// Set during a fleet's very first start, if that lacks some machines of the URL. The operator
+    /// then gives `bootstrap_wait`.
+    pub(super) is_founding: bool,
     /// The machines on one side of the cut.
     pub(super) cut_off: Vec<usize>,
     /// The machines that are down because they left a healthy fleet cleanly.
@@ -91,8 +92,9 @@ impl Fleet {
         network.set_default(Link { delay: Duration::ZERO, ..Link::default() });
         let host = |it| (it, Host::new(it, address(it), plan.has_disk(it)));
         let checker = SharedChecker::default();
-        checker.lock().uses_dns = plan.uses_dns;
-        checker.lock().worker = plan.worker;
+        if plan.steps.iter().any(|it| matches!(it, Step::PowerCut(_))) {
+            seeded::watch_syncs(power::record_sync);
+        }
         checker.lock().takes.has_store = plan.has_store;
         seeded::set_clocks(Duration::from_millis(EPOCH), INITIAL_UPTIME);
         let boots: Vec<_> = (0..plan.machines).map(|_| rng.next()).collect();
@@ -107,7 +109,7 @@ impl Fleet {
             invariants,
             present: watch::Sender::default(),
             surroundings: watch::Sender::default(),
-            has_bootstrap_wait: false,
+            is_founding: false,
             cut_off: Vec::new(),
             left_cleanly: BTreeSet::new(),
             unrecorded_leaves: BTreeSet::new(),
@@ -156,7 +158,8 @@ impl Fleet {
         let mut options = format!("?copy={}", self.plan.copy_option(process));
         options.extend((self.plan.worker == Some(process / SLOTS)).then_some("&vote=false"));
         options.extend(self.plan.keep_state_secs.map(|secs| format!("&keep_state={secs}s")));
-        options.extend(self.has_bootstrap_wait.then_some("&bootstrap_wait=10s"));
+        options.extend(self.is_founding.then_some("&bootstrap_wait=3s"));
+        options.extend(self.plan.is_unattended.then_some("&trust_dns=deploys"));
         options.extend(self.plan.has_store.then_some("&store=s3://simulated"));
         let secrets: Vec<_> =
             self.store.secrets.iter().map(|it| Secret::generate([*it; 32]).to_text()).collect();
@@ -323,22 +326,20 @@ impl Fleet {
         self.start(process)
     }
 
-    /// Records the empty machines that reach no running seed of the established fleet, while most
-    /// seeds answer or refuse them.
+    /// Records the empty machines that reach a running, empty node at every listed address.
     fn record_isolated(&self) {
         let mut checker = self.checker.lock();
         let machines = || self.running().map(|process| process / SLOTS);
         for machine in machines() {
             let established = &checker.established;
-            let is_reached = |other: usize| {
-                established.contains(&other)
-                    && self.plan.worker != Some(other)
-                    && self.cut_off.contains(&other) == self.cut_off.contains(&machine)
+            let has_answered = |seed: usize| {
+                !established.contains(&seed)
+                    && !self.is_cut(machine, seed)
+                    && machines().any(|it| it == seed)
             };
             if !established.is_empty()
                 && !established.contains(&machine)
-                && !machines().any(is_reached)
-                && (self.has_bootstrap_wait || !self.has_silent_half(machine))
+                && self.seeds().all(has_answered)
             {
                 checker.alone.insert(machine);
             }

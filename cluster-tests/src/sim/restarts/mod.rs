@@ -1,10 +1,10 @@
 //! Restarts the machines of a fleet, and checks from the clients' side that the newest state wins.
 //!
 //! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`.
-//! `light`, `pods`, `deploys`, `drains` and `disks` add their own plans and steps. The `clients` report to the
-//! `checker`, which accepts only the `excuses`. The simulator's invariants are checked after each
-//! step, and have no excuses. Invariant: nothing here knows how nodes decide to bootstrap, wait or
-//! yield.
+//! `light`, `pods`, `deploys`, `drains`, `disks`, `power` and `settings` add their own plans and
+//! steps. The `clients` report to the `checker`, which accepts only the `excuses`. The simulator's
+//! invariants are checked after each step, and have no excuses. Invariant: nothing here knows how
+//! nodes decide to bootstrap, wait or yield.
 
 mod checker;
 mod clients;
@@ -19,7 +19,9 @@ mod orders;
 mod overload;
 mod plan;
 mod pods;
+mod power;
 mod random;
+mod settings;
 mod steps;
 mod store;
 mod store_plans;

@@ -9,6 +9,7 @@ use super::drains::DrainStep;
 use super::light::{Light, RoleStep};
 use super::machines::SLOTS;
 use super::pods::PodStep;
+use super::settings::Setting;
 use super::store::StoreStep;
 
 /// One step of a plan. The listed machines take the step simultaneously.
@@ -26,6 +27,12 @@ pub(super) enum Step {
     KillProcess(usize, usize),
     /// Kills all processes and reboots, keeping the folders.
     Reboot(Vec<usize>),
+    /// Like `Reboot`, but the files lose any part of what was not synced.
+    PowerCut(Vec<usize>),
+    /// Lets this many minutes pass at once, if no node serves.
+    LongStop(u64),
+    /// Starts a machine that is down without a setting, and ends it again.
+    StartWithout(Setting, usize),
     /// Reboots a machine without its folders.
     RebootEmpty(usize),
     /// Removes a machine permanently.
@@ -97,7 +104,7 @@ pub(super) struct Plan {
     pub(super) has_no_network: bool,
     /// How many machines in a row belong to one deployment, if the platform names it.
     pub(super) deployment_size: Option<usize>,
-    /// Whether `recover` is ruled out, even after a machine was lost.
+    /// Whether a platform runs the fleet. Its DNS counts as evidence, and nobody runs `recover`.
     pub(super) is_unattended: bool,
     /// Whether the URL has `copy=always`, unless the plan has light nodes.
     pub(super) is_full_mesh: bool,
@@ -141,7 +148,8 @@ impl Plan {
         self
     }
 
-    /// Starts machine 0, so that it leads, and then the others of the first `count` together.
+    /// Starts machine 0, so that it leads, and then the others of the first `count` together. See
+    /// `Fleet::is_founding`.
     pub(super) fn form(mut self, count: usize) -> Self {
         self.steps.extend([Step::Start(vec![0]), Step::Settle]);
         if count > 1 {

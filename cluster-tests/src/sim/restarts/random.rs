@@ -3,6 +3,7 @@
 //! Every plan ends with the network healed and each machine either running or removed.
 
 use super::plan::{Plan, Step};
+use super::settings::Setting;
 use crate::harness::rng::Rng;
 use crate::sim::setup::{odds, weighted};
 
@@ -84,6 +85,13 @@ fn restart(mut plan: Plan, rng: &mut Rng, present: &[usize], lost: Option<usize>
         }
         if up.is_empty() || !down.is_empty() && odds(rng, 20) {
             let group = take_group(rng, &mut down);
+            let minutes = rng.pick(&[11, 600, 50_000]).filter(|_| odds(rng, 30));
+            plan.steps.extend(minutes.map(Step::LongStop));
+            if let Some(machine) = rng.pick(&group).filter(|_| odds(rng, 20)) {
+                let settings = [Setting::Url, Setting::OldSecret, Setting::DataFolder];
+                let count = if plan.durable.contains(&machine) { 3 } else { 2 };
+                plan.steps.push(Step::StartWithout(settings[rng.below(count)], machine));
+            }
             if odds(rng, 15) {
                 let max_ms = rng.pick(&[300, 2_500, 5_500]).unwrap_or(0);
                 let wait = Step::Wait(rng.below(max_ms) as u64);
@@ -94,10 +102,13 @@ fn restart(mut plan: Plan, rng: &mut Rng, present: &[usize], lost: Option<usize>
         }
         let mut group = take_group(rng, &mut up);
         plan.steps.extend(odds(rng, 30).then_some(Step::Load));
-        plan.steps.push(match rng.below(5) {
-            0 | 1 => Step::Stop(group.clone()),
-            2 | 3 => Step::Kill(group.clone()),
-            _ => Step::Reboot(group.clone()),
+        let pause = Step::Wait(rng.below(2_000) as u64);
+        plan.steps.extend(match rng.below(8) {
+            0 | 1 => vec![Step::Stop(group.clone())],
+            2 | 3 => vec![Step::Kill(group.clone())],
+            4 => vec![Step::Reboot(group.clone())],
+            5 => vec![Step::Stop(group.clone()), Step::PowerCut(group.clone())],
+            _ => vec![pause, Step::PowerCut(group.clone())],
         });
         if let Some(lost) = lost.filter(|it| group.contains(it)) {
             let has_other_server = present.iter().any(|it| *it != lost && plan.worker != Some(*it));

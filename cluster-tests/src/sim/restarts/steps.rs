@@ -71,7 +71,11 @@ impl Fleet {
         }
         match step {
             Step::Start(machines) => {
+                self.is_founding = self.now.is_zero()
+                    && !self.plan.has_store
+                    && self.seeds().any(|it| !machines.contains(&it));
                 self.processes(machines).into_iter().try_for_each(|it| self.start(it))?;
+                self.is_founding = false;
                 self.tick()?;
             }
             Step::Stop(machines) => {
@@ -95,6 +99,9 @@ impl Fleet {
                 self.kill(machine * SLOTS + slot, Survival::Everything)?
             }
             Step::Reboot(machines) => machines.iter().try_for_each(|it| self.reboot(*it))?,
+            Step::PowerCut(machines) => machines.iter().try_for_each(|it| self.cut_power(*it))?,
+            Step::LongStop(minutes) => self.pass_time(Duration::from_mins(*minutes))?,
+            Step::StartWithout(setting, machine) => self.start_without(*setting, *machine)?,
             Step::RebootEmpty(machine) => self.destroy(*machine, false)?,
             Step::Remove(machine) => self.destroy(*machine, true)?,
             Step::Cut(machines) => self.cut(machines),
@@ -159,7 +166,9 @@ impl Fleet {
     }
 
     fn may_vote(&self, process: usize) -> bool {
-        self.plan.worker != Some(process / SLOTS) && !self.plan.never_has_copy(process)
+        self.plan.worker != Some(process / SLOTS)
+            && !self.plan.never_has_copy(process)
+            && (self.plan.has_disk(process) || !self.running().any(|it| self.plan.has_disk(it)))
     }
 
     /// Returns the status of a process if it is ready. Otherwise checks that it gives a reason.
@@ -318,7 +327,7 @@ impl Fleet {
     fn settle(&mut self) -> Outcome {
         if let Some(excuse) = self.may_wait.filter(|_| !self.plan.is_unattended)
             && !self.await_converged(CHANGE_TIMEOUT)?
-            && (self.recover()? || self.allow_bootstrap()?)
+            && self.recover()?
         {
             self.checker.lock().excused.insert(excuse);
         }
@@ -328,24 +337,6 @@ impl Fleet {
         ensure(converged, || {
             format!("not one ready cluster after {timeout:?}{help}: {}", self.describe())
         })
-    }
-
-    /// Restarts the nodes that suggest `bootstrap_wait` with it, if their URL lists a removed machine.
-    fn allow_bootstrap(&mut self) -> Outcome<bool> {
-        let advises = |process: &usize| {
-            let reason = self.hosts[process].status().and_then(|status| status.node.reason);
-            reason.is_some_and(|reason| reason.contains("add bootstrap_wait"))
-        };
-        let waiting: Vec<_> = self.running().filter(advises).collect();
-        if waiting.is_empty() || self.plan.uses_dns || !self.any_removed {
-            return Ok(false);
-        }
-        self.has_bootstrap_wait = true;
-        for process in waiting {
-            self.kill(process, Survival::Everything)?;
-            self.start(process)?;
-        }
-        Ok(true)
     }
 
     /// Runs `recover` on a node that suggests it, preferring the one with the latest write. Returns
@@ -359,7 +350,7 @@ impl Fleet {
         waiting.sort_by_key(|&process| {
             let holders = [Holder::Machine(process / SLOTS), Holder::Process(process)];
             let latest = self.checker.lock().writes.iter().rposition(|write| {
-                !write.round.is_isolated && holders.iter().any(|it| write.copies.contains(it))
+                !write.round.is_isolated && holders.iter().any(|it| write.copies.contains_key(it))
             });
             Reverse((latest, self.hosts[&process].status().map(|status| status.raft.last_log)))
         });

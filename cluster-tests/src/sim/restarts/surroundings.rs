@@ -61,13 +61,10 @@ impl Fleet {
         !self.is_cut(from, to) && !self.surroundings.borrow().removed.contains(&to)
     }
 
-    /// Returns `true` if half of the seeds or more neither answer nor refuse `machine`.
-    pub(super) fn has_silent_half(&self, machine: usize) -> bool {
+    /// Returns the machines that the URL or its DNS name lists.
+    pub(super) fn seeds(&self) -> impl Iterator<Item = usize> {
         let is_listed = |it: &usize| !self.plan.uses_dns || self.present.borrow().contains(it);
-        let seeds = (0..self.plan.machines).filter(|it| self.plan.worker != Some(*it));
-        let (reached, silent): (Vec<_>, Vec<_>) =
-            seeds.filter(is_listed).partition(|it| self.reaches(machine, *it));
-        !silent.is_empty() && silent.len() >= reached.len()
+        (0..self.plan.machines).filter(|it| self.plan.worker != Some(*it)).filter(is_listed)
     }
 
     /// Call this after a process has started or ended, and after the network has changed.

@@ -24,12 +24,12 @@ impl Machine for WithStore {
         Vec::new()
     }
 
-    fn keep_state(&self) -> Duration {
-        Duration::ZERO
+    fn folder(&self) -> &std::path::Path {
+        "".as_ref()
     }
 
-    fn waited(&self) -> Duration {
-        Duration::ZERO
+    fn keeps_journals(&self) -> bool {
+        false
     }
 
     fn hosting(&self) -> Hosting {
@@ -42,6 +42,10 @@ impl Machine for WithStore {
 
     fn store_options(&self) -> StoreOptions {
         StoreOptions::default()
+    }
+
+    fn keep_copy<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
     }
 
     fn admit<'a>(&'a self, _: &'a Node) -> BoxFuture<'a, ()> {

@@ -23,7 +23,7 @@ use crate::node::config::LostMajority;
 use crate::node::status::{Role, State};
 use crate::node::tests::bound::{bulk, until};
 use crate::node::tests::{TEST_TIMEOUT, command, config, exec};
-use crate::node::{Config, Machine, Node, Parts};
+use crate::node::{Config, Footing, Machine, Node, Parts};
 
 /// A machine number and a port offset.
 type MachinePort = (u8, u16);
@@ -79,7 +79,8 @@ impl World {
             disk: self.is_durable.then(|| std::sync::Arc::new(SimDisk::new()) as _),
             witness: None,
         };
-        Box::pin(Node::from_parts(config, parts, self.machine.clone(), self.copy)).await.unwrap()
+        let footing = Footing { machine: self.machine.clone(), ..Footing::new(self.copy) };
+        Box::pin(Node::from_parts(config, parts, footing)).await.unwrap()
     }
 
     /// Starts one node on each of `machines`, in order.

@@ -145,7 +145,9 @@ struct Pause {
 
 impl Inner {
     fn is_full(&self) -> bool {
-        self.writers.last().is_some_and(|writer| writer.bytes() > self.bytes_max)
+        self.writers
+            .last()
+            .is_some_and(|writer| writer.may_have_gap || writer.bytes() > self.bytes_max)
     }
 
     fn is_complete(&self) -> bool {
@@ -210,8 +212,13 @@ impl Recorder for Journal {
     }
 
     fn sync(&self) -> BoxFuture<'_, ()> {
-        // The failure becomes one of the node's problems.
-        Box::pin(async move { drop(self.sync_files(None).await) })
+        Box::pin(async move {
+            // The failure also becomes one of the node's problems.
+            if self.sync_files(None).await.is_err() || self.inner.lock().is_position_due {
+                let earlier = self.copies.nodes().into_iter().filter(|it| *it != self.node);
+                earlier.for_each(|node| self.dir.reopen_mark(node));
+            }
+        })
     }
 
     fn close_files(&self) {
@@ -390,6 +397,19 @@ impl Journal {
         self.dir.remove_journals(is_broken).await;
     }
 
+    /// Puts the node's present state on disk, even if it needs no journal. Returns `true` on success.
+    pub(super) async fn keep_copy(&self, node: &Node) -> bool {
+        if node.consensus().confirm_read().await.is_err() {
+            return false;
+        }
+        let _guard = self.io_lock.lock().await;
+        if !self.inner.lock().is_complete() && self.rotate(node).await.is_err() {
+            self.abandon_rotation().await;
+        }
+        let is_complete = self.inner.lock().is_complete();
+        is_complete && self.sync_files(None).await.is_ok()
+    }
+
     /// Completes and syncs the journal of a node that has stopped. If it has none, it writes one
     /// only if its machine `must_keep` a copy.
     pub(super) async fn close(&self, node: &Node, must_keep: bool) -> io::Result<()> {
@@ -406,7 +426,7 @@ impl Journal {
         {
             let mut inner = self.inner.lock();
             inner.failure.take().map_or(Ok(()), Err)?;
-            if !inner.is_complete() {
+            if !inner.is_complete() || inner.writers.iter().any(|it| it.may_have_gap) {
                 return Ok(());
             }
             (inner.is_closed, inner.is_unsynced) = (true, true);

@@ -125,8 +125,7 @@ impl Journal {
             self.written.notify_one();
         }
         if !has_entries {
-            // The system may have dropped the pages that it could not write, so a new journal is due.
-            inner.bytes_max = 0;
+            inner.writers.iter_mut().for_each(|writer| writer.may_have_gap = true);
         }
         let failure = result.as_ref().err().map(|it| io::Error::new(it.kind(), it.to_string()));
         if failure.is_some() != inner.sync_failure.is_some() {

@@ -7,6 +7,7 @@ use quorate_base::variables::Variables;
 use super::restarts::{Fleet, address, until_serving, wait_until};
 use super::*;
 
+const ON_PLATFORM: &str = "game.test?trust_dns=deploys";
 /// Longer than any wait for a cache.
 const OBSERVATION_TIME: Duration = Duration::from_secs(45);
 
@@ -43,7 +44,7 @@ async fn continues_without(fleet: &Fleet, nodes: &[Node], count: u8) -> bool {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn one_of_three_continues_only_if_the_url_says_so() {
-    for (hosts, continues) in [("game.test", false), ("game.test?trust_dns=true", true)] {
+    for (hosts, continues) in [(ON_PLATFORM, false), ("game.test?trust_dns=true", true)] {
         let mut fleet = Fleet::new(hosts);
         let nodes = grow(&mut fleet, 3).await;
         assert_eq!(continues_without(&fleet, &nodes, 2).await, continues, "{hosts}");
@@ -51,9 +52,16 @@ async fn one_of_three_continues_only_if_the_url_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn by_default_dns_is_no_evidence() {
+    let mut fleet = Fleet::new("game.test");
+    let nodes = grow(&mut fleet, 2).await;
+    assert!(!continues_without(&fleet, &nodes, 1).await);
+}
+
+#[tokio::test(start_paused = true)]
 #[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn three_new_containers_replace_three_old_ones() {
-    let mut fleet = Fleet::new("game.test");
+    let mut fleet = Fleet::new(ON_PLATFORM);
     let nodes = grow(&mut fleet, 6).await;
     assert!(continues_without(&fleet, &nodes, 3).await);
 }
@@ -62,7 +70,7 @@ async fn three_new_containers_replace_three_old_ones() {
 #[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn one_of_two_continues_unless_its_wall_clock_shows_a_suspension() {
     for (gap, continues) in [(0, true), (60, false)] {
-        let mut fleet = Fleet::new("game.test");
+        let mut fleet = Fleet::new(ON_PLATFORM);
         let (jump, jumped) = tokio::sync::watch::channel(Duration::ZERO);
         let clock = Clock::simulated(Timestamp::from_millis(1_700_000_000_000));
         fleet.clock = Clock::new(move || clock.now().saturating_add(*jumped.borrow()));
@@ -74,7 +82,7 @@ async fn one_of_two_continues_unless_its_wall_clock_shows_a_suspension() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_of_two_deploys_continues_although_a_cache_hid_the_first() {
-    let mut fleet = Fleet::new("game.test");
+    let mut fleet = Fleet::new(ON_PLATFORM);
     let mut nodes = Vec::new();
     *fleet.listed.lock() = vec![0];
     for machine in 0..3_u8 {

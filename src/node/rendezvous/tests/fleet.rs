@@ -12,8 +12,7 @@ use crate::node::config::Url;
 /// A URL with a port that was free a moment ago, on a loopback address that no other test uses.
 fn url(test: u8) -> Url {
     let ip = if cfg!(target_os = "linux") { [127, 0, 38, test] } else { [127, 0, 0, 1] };
-    let address =
-        UdpSocket::bind(std::net::SocketAddr::from((ip, 0))).unwrap().local_addr().unwrap();
+    let address = UdpSocket::bind(SocketAddr::from((ip, 0))).unwrap().local_addr().unwrap();
     format!("quorate://{}@{address}/game", "5e".repeat(32)).parse().unwrap()
 }
 

@@ -34,7 +34,7 @@ impl Process {
         let a = Self::start(folder);
         let b = Self::start(folder);
         let has_two_voters = |process: &Self| process.node.status().voters.len() == 2;
-        let has_journals = || cluster_dir(folder).usable_journals(DEFAULT_KEEP_STATE).len() == 2;
+        let has_journals = || cluster_dir(folder).usable_journals(KEEP_FOR_EVER).len() == 2;
         a.runtime.block_on(until(|| has_two_voters(&a) && has_two_voters(&b) && has_journals()));
         b.set("together");
         (a, b)
@@ -94,7 +94,7 @@ fn stale_survivor(folder: &Path) -> Process {
 }
 
 fn peer_journal(folder: &Path, process: &Process) -> JournalName {
-    let journals = cluster_dir(folder).usable_journals(DEFAULT_KEEP_STATE);
+    let journals = cluster_dir(folder).usable_journals(KEEP_FOR_EVER);
     journals.into_iter().find(|name| name.node != process.node.id()).unwrap()
 }
 

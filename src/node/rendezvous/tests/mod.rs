@@ -3,6 +3,7 @@
 
 mod dns;
 mod fleet;
+mod intent;
 mod kills;
 mod other_files;
 mod restarts;
@@ -125,20 +126,17 @@ async fn joining_an_unresponsive_member_times_out() {
     let stopped = ids::NodeId::from_random(7);
     let _lock = dir.locks(None).hold(stopped, false).unwrap();
     dir.write_member(stopped, socket.local_addr().unwrap(), None).unwrap();
-    let config = adapt_config(Config::default(), "game".parse().unwrap(), &dir).unwrap();
+    let config = adapt_config(Config::default(), &dir).unwrap();
     let error =
-        startup::join_or_bootstrap(&dir, &config, DEFAULT_KEEP_STATE, Duration::from_millis(300))
+        startup::join_or_bootstrap(&dir, &config, KEEP_FOR_EVER, Duration::from_millis(300))
             .await
             .unwrap_err();
     let text = error.to_string();
     assert!(text.contains("1 living processes"), "{text}");
-    // The start also times out while another process holds the startup lock.
+    // A process that holds the startup lock may be loading a large state, and is waited for.
     let _startup_lock = dir.startup_lock(Share::Alone).unwrap().unwrap();
-    let error =
-        startup::join_or_bootstrap(&dir, &config, DEFAULT_KEEP_STATE, Duration::from_millis(100))
-            .await
-            .unwrap_err();
-    assert!(matches!(error, Error::Late { .. }), "{error}");
+    let start = startup::join_or_bootstrap(&dir, &config, KEEP_FOR_EVER, Duration::from_millis(50));
+    assert!(timeout(Duration::from_millis(500), start).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -237,22 +235,39 @@ async fn has_key(node: &Node, key: &str) -> bool {
 }
 
 fn is_saved(folder: &Path) -> bool {
-    cluster_dir(folder).saved_state(Duration::MAX).unwrap().is_some()
+    cluster_dir(folder).saved_state(Duration::MAX).is_some()
 }
 
-/// Starts a node, writes a key and leaves. Returns the folder and the path of the state file.
+async fn backup_of(node: &Node) -> Vec<u8> {
+    let mut chunks = node.backup().await.unwrap();
+    let mut bytes = Vec::new();
+    while let Some(chunk) = chunks.recv().await {
+        bytes.extend(chunk);
+    }
+    bytes
+}
+
+/// Returns a folder in which release 0.8.0 has saved the key `kept`, and the path of that file.
 async fn folder_with_saved_state() -> (TempDir, PathBuf, PathBuf) {
     let (temp, folder) = folder();
-    let node = join(&folder).await;
+    let node = join(&temp.path().join("source")).await;
     set(&node, "kept").await;
-    node.leave().await;
     let state = cluster_dir(&folder).path().join("state");
-    assert!(is_saved(&folder), "the last one saves the state");
+    std::fs::write(&state, backup_of(&node).await).unwrap();
+    node.leave().await;
     (temp, folder, state)
 }
 
+/// Makes all files of the cluster in `folder` older by `age`.
+fn age_files(folder: &Path, age: Duration) {
+    for entry in std::fs::read_dir(cluster_dir(folder).path()).unwrap() {
+        let file = std::fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
+        file.set_modified(file.metadata().unwrap().modified().unwrap() - age).unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_last_process_leaves_the_state_to_the_next_which_loads_it_once() {
+async fn the_last_process_leaves_the_state_to_the_next() {
     let (_temp, folder) = folder();
     let node = join(&folder).await;
     set(&node, "kept").await;
@@ -262,15 +277,17 @@ async fn the_last_process_leaves_the_state_to_the_next_which_loads_it_once() {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
-        let state = cluster_dir(&folder).path().join("state");
-        let mode = std::fs::metadata(&state).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o600, "this user alone reads it");
+        let dir = cluster_dir(&folder);
+        let journal = dir.usable_journals(KEEP_FOR_EVER)[0];
+        for file in [journal.base(), journal.entries()] {
+            let mode = std::fs::metadata(dir.file(&file)).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o600, "this user alone reads it");
+        }
     }
     let other = start_in(&folder, "other", Config::default()).await.unwrap();
     assert!(!has_key(&other, "kept").await, "it is of another cluster");
     let nodes = join_all((0..3).map(|_| join(&folder))).await;
     assert_one_cluster(&nodes);
-    assert!(!is_saved(&folder), "it is loaded once");
     for node in &nodes {
         assert!(has_key(node, "kept").await);
         assert!(!has_key(node, "bound").await, "it ended with its process");
@@ -367,7 +384,6 @@ async fn the_last_member_saves_even_if_an_unlisted_joiner_has_taken_over() {
     until(|| joiner.consensus().votes()).await;
     set(&last, "kept").await;
     last.leave().await;
-    assert!(is_saved(&folder), "the one that joins begins again from the folder");
     joiner.leave().await;
     drop(startup_lock);
     let next = join(&folder).await;
@@ -413,7 +429,7 @@ async fn killed_processes_leave_every_acknowledged_write_in_the_longest_journal(
     let first = join(&before).await;
     copy_journals(&before, &after);
     let second = join(&before).await;
-    until(|| cluster_dir(&before).usable_journals(DEFAULT_KEEP_STATE).len() == 2).await;
+    until(|| cluster_dir(&before).usable_journals(KEEP_FOR_EVER).len() == 2).await;
     first.leave().await;
     second.bound().command(command("SET bound 1")).await.unwrap();
     second.command(command("EVAL redis.call('incr','count') 0")).await.unwrap();
@@ -429,7 +445,6 @@ async fn killed_processes_leave_every_acknowledged_write_in_the_longest_journal(
     assert_eq!(next.command(command("INCR count")).await.unwrap(), Reply::Integer(2));
     assert!(cluster_dir(&after).journals().iter().all(|name| name.node == next.id()));
     join_all([&second, &next].map(Node::leave)).await;
-    assert!(cluster_dir(&after).journals().is_empty(), "the saved state takes their place");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -449,55 +464,41 @@ async fn a_long_journal_is_rotated_and_replays_each_entry_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_torn_journal_is_replayed_up_to_the_tear_and_an_old_one_is_ignored() {
+async fn a_torn_journal_is_replayed_up_to_the_tear() {
     let (_temp, before) = folder();
     let killed = join(&before).await;
     set(&killed, "kept").await;
     killed.command(command(&format!("SET torn {}", "x".repeat(10_000)))).await.unwrap();
-    for (age, is_kept) in [(Duration::ZERO, true), (DEFAULT_KEEP_STATE * 2, false)] {
-        let (_other, after) = folder();
-        copy_journals(&before, &after);
-        let name = cluster_dir(&after).journals().pop_first().unwrap().entries();
-        let file = std::fs::File::options().write(true).open(cluster_dir(&after).path().join(name));
-        let file = file.unwrap();
-        file.set_len(5_000).unwrap();
-        file.set_modified(file.metadata().unwrap().modified().unwrap() - age).unwrap();
-        let next = join(&after).await;
-        assert_eq!((has_key(&next, "kept").await, has_key(&next, "torn").await), (is_kept, false));
-        next.leave().await;
-    }
-    killed.leave().await;
+    let (_other, after) = folder();
+    copy_journals(&before, &after);
+    let name = cluster_dir(&after).journals().pop_first().unwrap().entries();
+    let file = std::fs::File::options().write(true).open(cluster_dir(&after).path().join(name));
+    file.unwrap().set_len(5_000).unwrap();
+    let next = join(&after).await;
+    assert_eq!((has_key(&next, "kept").await, has_key(&next, "torn").await), (true, false));
+    join_all([&killed, &next].map(Node::leave)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_state_that_is_old_or_unwanted_is_removed() {
-    for keep_state in [Duration::from_secs(60), Duration::ZERO] {
-        let (_temp, folder, state) = folder_with_saved_state().await;
-        let file = std::fs::File::options().write(true).open(&state).unwrap();
-        let written = file.metadata().unwrap().modified().unwrap();
-        file.set_modified(written - Duration::from_secs(61)).unwrap();
-        let options = Options::default().folder(&folder).keep_state(keep_state);
-        let next = options.start("game", Config::default()).await.unwrap();
-        assert!(!has_key(&next, "kept").await);
-        assert!(!is_saved(&folder));
+async fn a_state_expires_only_on_request() {
+    const TEN_YEARS: Duration = Duration::from_hours(87_600);
+    for (keep_state, has_journal) in [None, Some(TEN_YEARS / 2), Some(Duration::ZERO)]
+        .into_iter()
+        .flat_map(|it| [(it, false), (it, true)])
+    {
+        let (_temp, folder, _) = folder_with_saved_state().await;
+        if has_journal {
+            join(&folder).await.leave().await;
+        }
+        age_files(&folder, TEN_YEARS);
+        let options = keep_state.into_iter().fold(Options::default(), Options::keep_state);
+        let next = options.folder(&folder).start("game", Config::default()).await.unwrap();
+        assert_eq!(has_key(&next, "kept").await, keep_state.is_none(), "{keep_state:?}");
         next.leave().await;
-        assert_eq!(state.exists(), !keep_state.is_zero(), "zero saves nothing");
+        if keep_state == Some(Duration::ZERO) {
+            assert!(!cluster_dir(&folder).has_state(TEN_YEARS / 2), "zero saves nothing");
+        }
     }
-}
-
-#[tokio::test]
-async fn a_state_above_the_limit_leaves_no_file() {
-    let (_temp, folder) = folder();
-    let dir = cluster_dir(&folder);
-    let (sender, receiver) = tokio::sync::mpsc::channel(2);
-    sender.try_send("12345".into()).unwrap();
-    sender.try_send("67890".into()).unwrap();
-    drop(sender);
-    let path = dir.path().join("state");
-    let save = move || state_file::write_atomically(&path, receiver, bytesize::ByteSize::b(9));
-    let saved = tokio::task::spawn_blocking(save).await.unwrap();
-    assert!(saved.unwrap_err().to_string().contains("exceeds the limit of 9 B"));
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[cfg(unix)]
@@ -509,7 +510,7 @@ async fn a_deleted_folder_is_recreated_with_its_lock_and_journal() {
     set(&first, "kept").await;
     std::fs::rename(&folder, temp.path().join("swept")).unwrap();
     let is_member = || dir.members(&dir.locks(None)).is_ok_and(|all| all.len() == 1);
-    until(|| is_member() && dir.usable_journals(DEFAULT_KEEP_STATE).len() == 1).await;
+    until(|| is_member() && dir.usable_journals(KEEP_FOR_EVER).len() == 1).await;
     let second = join(&folder).await;
     assert_one_cluster(&[first.clone(), second.clone()]);
     assert!(has_key(&second, "kept").await);
@@ -517,12 +518,15 @@ async fn a_deleted_folder_is_recreated_with_its_lock_and_journal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_state_that_cannot_be_saved_is_reported_and_keeps_its_journal() {
+async fn a_journal_that_cannot_be_synced_at_a_stop_is_reported_and_stays() {
     let (_temp, folder) = folder();
     let node = join(&folder).await;
-    let obstacle = cluster_dir(&folder).path().join("state.new");
+    let obstacle = cluster_dir(&folder).path().join(format!("{}.0.synced.json.new", node.id()));
     set(&node, "kept").await;
-    std::fs::create_dir(&obstacle).unwrap();
+    until(|| std::fs::create_dir(&obstacle).is_ok()).await;
+    // That changes the record.
+    join(&folder).await.leave().await;
+    until(|| node.unsaved().is_some()).await;
     node.leave().await;
     assert!(node.status().problems.contains(&node.unsaved().unwrap()));
     std::fs::remove_dir(obstacle).unwrap();

@@ -30,7 +30,6 @@ async fn starts_and_leaves_keep_the_files_of_the_user() {
         "1772366400000.lock",
         "1772366400000.member",
         "state.damaged/notes",
-        "waited",
     ];
     let mut others = others.map(|name| dir.path().join(name)).to_vec();
     others.iter().for_each(|path| write_old(path));
@@ -41,9 +40,7 @@ async fn starts_and_leaves_keep_the_files_of_the_user() {
         others.push(copy);
         node.leave().await;
     }
-    dir.set_waited(None).unwrap();
-    dir.set_waited(Some(TEST_TIMEOUT)).unwrap_err();
-    dir.remove_journals(|_| true).await;
+    dir.reset().await.unwrap();
     for path in others {
         assert_eq!(fs::read_to_string(&path).ok().as_deref(), Some(TEXT), "{path:?}");
     }

@@ -94,11 +94,7 @@ impl Fleet {
         let last = self.start(1).await;
         until_serving(&[&first, &last]).await;
         set(&first, "backed-up").await;
-        let mut chunks = first.backup().await.unwrap();
-        let mut bytes = Vec::new();
-        while let Some(chunk) = chunks.recv().await {
-            bytes.extend(chunk);
-        }
+        let bytes = backup_of(&first).await;
         set(&first, "early").await;
         self.stop(&first).await;
         set(&last, "late").await;
@@ -145,23 +141,23 @@ async fn the_machine_that_left_first_waits_for_the_one_that_left_last() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow; `.ci/long slow-tests` runs it"]
-async fn a_wait_ends_after_keep_state_even_if_the_process_is_restarted() {
-    let mut fleet = Fleet::new(&format!("{SEEDS}?keep_state=120s"));
+async fn no_time_ends_the_wait_for_the_newest_state() {
+    let mut fleet = Fleet::new(SEEDS);
     fleet.run_and_stop().await;
-    let interrupted = fleet.start(0).await;
-    assert!(timeout(Duration::from_secs(116), interrupted.ready()).await.is_err());
-    fleet.stop(&interrupted).await;
     let first = fleet.start(0).await;
-    until_serving(&[&first]).await;
-    assert_eq!(present_keys(&first).await, [true, true, false]);
-    wait_until("a warning", || {
-        first.status().problems.iter().any(|it| it.contains("later writes"))
-    })
-    .await;
-    first.command(command("DEL early")).await.unwrap();
+    assert!(timeout(Duration::from_mins(15), first.ready()).await.is_err());
     until_serving(&[&first, &fleet.start(1).await]).await;
-    wait_until("the late write", || first.status().keys.values().sum::<u64>() >= 2).await;
-    assert_eq!(present_keys(&first).await, [true, false, true]);
+    assert_eq!(present_keys(&first).await, [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_node_waits_for_each_listed_address_until_the_operator_decides() {
+    let mut fleet = Fleet::new(&format!("{SEEDS},10.0.0.3"));
+    let nodes = [fleet.start(0).await, fleet.start(1).await];
+    until_reason(&nodes[0], "waiting for 10.0.0.3").await;
+    assert!(timeout(TEST_TIMEOUT, nodes[0].ready()).await.is_err());
+    nodes[0].recover().await.unwrap();
+    until_serving(&nodes.each_ref()).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -241,7 +237,7 @@ async fn an_empty_node_waits_for_an_unresponsive_address_from_dns() {
     let mut fleet = Fleet::new("game.test?bootstrap_wait=30s");
     let warning = "began empty";
     let node = fleet.start(0).await;
-    until_reason(&node, "bootstrap_wait").await;
+    until_reason(&node, "QUORATE_BOOTSTRAP_WAIT").await;
     assert!(timeout(TEST_TIMEOUT, node.ready()).await.is_err());
     until_serving(&[&node]).await;
     wait_until(warning, || node.status().problems.iter().any(|it| it.contains(warning))).await;
@@ -256,6 +252,8 @@ async fn a_new_data_folder_yields_to_the_fleet_also_after_a_restart() {
     fleet.run_and_stop().await;
     fleet.disks[0] = Some(SimDisk::new());
     let empty = fleet.start(0).await;
+    until_reason(&empty, "quorate recover").await;
+    empty.recover().await.unwrap();
     until_serving(&[&empty]).await;
     set(&empty, "apart").await;
     fleet.stop(&empty).await;

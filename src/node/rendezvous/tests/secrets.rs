@@ -49,14 +49,15 @@ fn the_state_survives_a_secret_rotation_by_rolling_or_full_restart() {
 }
 
 #[test]
-fn a_state_of_another_secret_is_reported_and_both_secrets_bring_it_back() {
+fn a_new_secret_alone_is_refused_and_both_secrets_bring_the_state_back() {
     let ((_temp, folder), seed) = (folder(), seed(2));
     let old = start(&folder, url("a", seed));
     old.set("kept");
     old.kill();
-    let empty = start(&folder, url("b", seed));
-    assert!(empty.node.status().problems.concat().contains("under another secret"));
-    stop(empty);
+    let options = Options::default().folder(&folder).url(url("b", seed));
+    let refused =
+        tokio::runtime::Runtime::new().unwrap().block_on(options.start("game", Config::default()));
+    assert!(refused.unwrap_err().to_string().contains("under another secret"));
     for step in ["ba", "b"] {
         let next = start(&folder, url(step, seed));
         next.assert_keys(&["kept"]);
@@ -70,10 +71,9 @@ async fn a_new_machine_has_one_folder_whichever_step_comes_first() {
     for steps in [["ab", "a"], ["ab", "ba"], ["ba", "ab"], ["b", "ba"], ["ba", "a"]] {
         let ((_temp, folder), mut paths) = (folder(), BTreeSet::new());
         for step in steps {
-            let secret = url(step, seed(3)).secret;
-            let opened =
-                FleetFolder::open(&folder, &name, &secret, DEFAULT_KEEP_STATE).await.unwrap();
-            paths.insert(opened.dir.path().to_owned());
+            let (root, tags) = (Root::at(&folder), url(step, seed(3)).secret.tags());
+            let opened = FleetFolder::open(&root, &name, &tags, KEEP_FOR_EVER).await.unwrap();
+            paths.insert(opened.seat.dir.path().to_owned());
         }
         assert_eq!(paths.len(), 1, "{steps:?}");
     }

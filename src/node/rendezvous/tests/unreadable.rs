@@ -1,4 +1,4 @@
-//! Tests of starts that find saved data which this release, or release 0.2.0, cannot read.
+//! Tests of starts that find saved data which this release cannot read.
 //!
 //! The tests write the journals themselves. A failed start must change no state and no journal.
 
@@ -6,15 +6,12 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use quorate_base::time::Timestamp;
-use quorate_cluster::Recorder;
 use quorate_data::command::cluster::{Agreement, Capacity};
 use quorate_data::command::settings::Settings;
 use quorate_data::command::{Action, Entry, Level};
 use quorate_disk::log::{BackupFile, Encoder};
 
 use super::*;
-use crate::node::rendezvous::copies::StoredCopies;
-use crate::node::rendezvous::journal::Journal;
 use crate::node::rendezvous::journal_files::JournalName;
 use crate::node::rendezvous::journal_mark::{Mark, MarkFile};
 
@@ -44,7 +41,7 @@ async fn folder_after_kill() -> (TempDir, PathBuf, JournalName) {
     set(&node, "last").await;
     copy_journals(&before, &after);
     node.leave().await;
-    let name = cluster_dir(&after).usable_journals(DEFAULT_KEEP_STATE)[0];
+    let name = cluster_dir(&after).usable_journals(KEEP_FOR_EVER)[0];
     (temp, after, name)
 }
 
@@ -158,7 +155,7 @@ async fn a_journal_is_marked_while_a_write_fails_and_resumes_by_itself() {
     let node = join(&folder).await;
     let dir = cluster_dir(&folder);
     until(|| dir.mark_of(node.id()) == Some(Mark::Current)).await;
-    let journal = dir.usable_journals(DEFAULT_KEEP_STATE)[0];
+    let journal = dir.usable_journals(KEEP_FOR_EVER)[0];
     let obstacle = dir.path().join(journal.file("branch.json.new"));
     until(|| fs::create_dir(&obstacle).is_ok()).await;
     // A second voter changes the record, and later entries wait behind that.
@@ -169,49 +166,7 @@ async fn a_journal_is_marked_while_a_write_fails_and_resumes_by_itself() {
     fs::remove_dir(obstacle).unwrap();
     until(|| node.unsaved().is_none()).await;
     assert_eq!(dir.mark_of(node.id()), Some(Mark::Current));
-    // The files have another name if the feature level has risen meanwhile.
-    let mut journals = dir.usable_journals(DEFAULT_KEEP_STATE).into_iter();
-    let journal = journals.find(|it| it.is_same(journal)).expect("the same journal goes on");
     let entries = fs::read(dir.path().join(journal.entries())).unwrap();
     assert!(entries.windows(4).any(|bytes| bytes == b"late"));
     tokio::join!(node.leave(), second.leave());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn level_3_guards_the_folder_against_release_0_2() {
-    let ((_temp, elsewhere), (_other, folder)) = (folder(), folder());
-    let mut config = Config::default();
-    config.cluster.feature_level_max = Some(Level::V0_2.number());
-    let node = start_in(&elsewhere, "game", config).await.unwrap();
-    set(&node, "kept").await;
-    // A second journal for the node, which receives only the entries that this test passes in.
-    let journal = Journal::new(
-        StoredCopies::new(cluster_dir(&folder), Place::Nowhere, DEFAULT_KEEP_STATE),
-        &node,
-    );
-    journal.update(&node).await;
-    let extensions = || {
-        let names = files(&folder).into_keys();
-        names.map(|name| name.rsplit('.').next().unwrap().to_owned()).collect::<Vec<_>>()
-    };
-    assert_eq!(extensions(), ["base", "entries"]);
-    let damaged = cluster_dir(&folder).path().join("state.damaged");
-    fs::write(&damaged, "of an earlier day").unwrap();
-    journal.record_entry(99, &level_entry(Level::V0_3));
-    let assert_guarded = || {
-        let state = cluster_dir(&folder).path().join("state");
-        assert_eq!(extensions(), ["log", "snapshot", "state"]);
-        let refusal = BackupFile::open(&state).unwrap().next().unwrap().unwrap_err();
-        assert!(refusal.to_string().contains("format version 3"), "{refusal}");
-        assert!(fs::rename(&state, &damaged).is_err());
-    };
-    assert_guarded();
-    let next = join(&folder).await;
-    assert!(has_key(&next, "kept").await);
-    assert_guarded();
-    next.leave().await;
-    assert!(is_saved(&folder) && damaged.is_dir());
-    cluster_dir(&folder).prevent_downgrade(Level::V0_3).unwrap();
-    assert!(is_saved(&folder), "the marker replaces no state");
-    node.leave().await;
 }

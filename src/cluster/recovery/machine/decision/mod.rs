@@ -319,7 +319,8 @@ fn missing_holders(view: &View, frontier: &[&Record]) -> OrdMap<NodeId, Placemen
 ///
 /// Each committed entry is in one of those logs, so `base` has it, as would a leader that these
 /// voters elect. A formation that began without the missing holders needed the promise of one of
-/// these machines, and that promise would be in the `frontier`.
+/// these machines, and that promise would be in the `frontier`. Only `quorate recover` needs none:
+/// its operator has declared these machines gone.
 fn has_closed_majority(base: &Record, frontier: &[&Record], records: &[&Record]) -> bool {
     let formation = base.formation();
     let is_closed = |node: &&NodeId| {

@@ -26,8 +26,8 @@
 //!
 //! A node that was suspended continues in neither case until it has had a leader again, because the
 //! others may have continued without it (`src/node/fleet/pause_detector.rs`). A pinned cluster,
-//! such as one with a data folder, never uses this rule, and `trust_dns=false` in the URL turns it
-//! off.
+//! such as one with a data folder, never uses this rule, and neither does one that does not trust
+//! DNS (`src/node/fleet/dns_history.rs`).
 //!
 //! With a store, the lease still decides. There, one of exactly two voters may take the lease
 //! before it has lapsed, if the other is removed. That is safe whatever DNS says, because the other
