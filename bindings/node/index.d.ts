@@ -842,7 +842,7 @@ export declare class Node implements Commands {
    * Tries to take the lock on a name, at the cost of one write. It does not wait for the lock, but returns `null` if
    * the name has an owner, even if that is this process.
    *
-   * `keepMs` is how long the saved state is kept while the name has no owner, and defaults to an hour.
+   * `keepMs` is how long the saved state is kept while the name has no owner. By default it has no limit.
    *
    * If the call fails, even with `UNKNOWN`, the node releases the name in case it was granted.
    */

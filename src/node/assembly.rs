@@ -38,6 +38,7 @@ use tokio::time::Instant;
 use super::bind::Patterns;
 use super::cache::Caching;
 use super::client_queries::ClientQueries;
+use super::config::Url;
 use super::deferred::DeferredCounts;
 use super::drain::Drain;
 use super::dumps::{Dumps, dump_path};
@@ -112,7 +113,7 @@ impl Node {
     pub fn start(mut config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let mut copy = copy_variable()?;
-            if let Some(url) = super::config::Url::of_test_fleet()?.filter(|_| config.has_peers()) {
+            if let Some(url) = Url::of_test_fleet()?.filter(|_| config.has_peers()) {
                 url.apply(&mut config);
                 copy = url.copy.or(copy);
             }
@@ -206,6 +207,8 @@ impl Node {
             init_fleet(&mut config, &locks, (machine, stage), (is_durable, is_simulated));
         others.extend(former.as_ref().and_then(|it| it.fact(&config)));
         fleet.former = former;
+        fleet.hosting.bootstrap_wait =
+            fleet.hosting.bootstrap_wait.or(Url::bootstrap_wait_variable()?);
         let parts = quorate_net::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
@@ -369,7 +372,8 @@ fn init_fleet(
     let boot = locks.boot_id();
     let kernel = boot.as_deref().filter(|_| config.node.host.is_none()).map(fnv1a);
     let mut facts = initial_facts(config, is_durable, boot.as_deref(), kernel, stored_index);
-    facts.extend(machine.as_ref().and_then(|it| deployment_fact(it.hosting())));
+    let hosting = machine.as_ref().map(|it| it.hosting()).unwrap_or_default();
+    facts.extend(deployment_fact(hosting));
     facts.extend(super::fleet::start_fact(stage));
     if !is_simulated {
         config.node.host = config.node.host.take().or_else(machine_name);
@@ -380,10 +384,8 @@ fn init_fleet(
         (None, Place::Folder(folder)) => Some(folder.clone()),
         (None, Place::Memory(_) | Place::Nowhere) => (!is_simulated).then(variables::temp_dir),
     };
-    (
-        FleetSetup { machine, former: None, folder, kernel, is_simulated, started: Instant::now() },
-        facts,
-    )
+    let started = Instant::now();
+    (FleetSetup { machine, former: None, hosting, folder, kernel, is_simulated, started }, facts)
 }
 
 fn identity(config: &Config, node: NodeId, name: &str) -> Identity {

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::{ClaimError, Node};
+use super::{Claim, ClaimError, Node};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -56,7 +56,7 @@ where
     loop {
         let facts = own.borrow_and_update().clone();
         let name = [prefix, &codec::encode(&(node.id(), &facts))].concat();
-        match node.claim(&name).await {
+        match node.claim_keeping(&name, Claim::KEEP).await {
             Ok(Some(claim)) => {
                 // This releases the claim that had the earlier facts.
                 let lost = held.insert(claim).lost();

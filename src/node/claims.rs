@@ -71,8 +71,7 @@ pub enum ClaimError {
 /// - A name is limited by `cluster.key_max`, and a saved state by `cluster.value_max`. Both count
 ///   towards `cluster.state_max`.
 /// - Names that begin with `\0quorate:`, where `\0` is a zero byte, are reserved for quorate.
-/// - A saved state is deleted after an hour without an owner. `Node::claim_keeping` sets another
-///   time.
+/// - A saved state stays until an owner deletes it. `Node::claim_keeping` lets it expire.
 /// - A saved state that crashes one owner after another is discarded; see `Claim::is_given_up`.
 #[derive(Debug)]
 pub struct Claim {
@@ -108,8 +107,10 @@ pub struct ClaimOwner {
 }
 
 impl Claim {
-    /// How long saved state outlives its last owner by default. See [`Node::claim_keeping`].
+    /// How long a saved room outlives its last owner. See [`Node::claim_keeping`].
     pub const KEEP: Duration = Duration::from_secs(60 * 60);
+    /// The time of [`Node::claim`], whose saved state stays until an owner deletes it.
+    pub const KEEP_FOR_EVER: Duration = Duration::from_hours(1_000 * 365 * 24);
 
     /// Returns the claimed name.
     #[must_use]
@@ -309,7 +310,7 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe: a name acquired by a cancelled call is released.
     pub async fn claim(&self, name: &[u8]) -> Result<Option<Claim>, ClaimError> {
-        self.take_claim(name, Claim::KEEP, true).await
+        self.take_claim(name, Claim::KEEP_FOR_EVER, true).await
     }
 
     /// Like [`Node::claim`], but `keep` sets how long the saved state outlives its last owner.

@@ -14,11 +14,13 @@ pub(crate) enum LeaveStep {
     Seats,
     /// Redis ports answer their running writes. This step comes after the hand-over.
     Ports,
+    /// The stopped node gives up its place in the machine's folder.
+    Folder,
 }
 
 /// Whether each [`LeaveStep`] has begun. Each delay is a receiver.
 #[derive(Default)]
-pub(super) struct LeaveSteps([watch::Sender<bool>; 3]);
+pub(super) struct LeaveSteps([watch::Sender<bool>; 4]);
 
 /// Keeps the node from leaving, or from going out of service, until it is dropped.
 #[derive(Clone, Debug)]

@@ -91,6 +91,7 @@ impl Shutdown {
         });
         self.membership.stop();
         self.transport.close("leaving").await;
+        self.steps.run(LeaveStep::Folder).await;
         self.life.transition(&LifeEvent::Stopped);
     }
 

@@ -39,7 +39,8 @@ impl NativeNode {
     /// is reported under `number`.
     #[napi]
     pub fn claim(&self, call: u32, name: Word, keep_ms: Option<i64>, number: u32) -> Result<()> {
-        let keep = keep_ms.map_or(Claim::KEEP, |ms| Duration::from_millis(ms.unsigned_abs()));
+        let keep =
+            keep_ms.map_or(Claim::KEEP_FOR_EVER, |ms| Duration::from_millis(ms.unsigned_abs()));
         let name = bytes(name);
         let claims = Arc::clone(&self.claims);
         let port = Arc::clone(&self.port);

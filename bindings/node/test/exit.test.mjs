@@ -84,8 +84,8 @@ test("what cannot start rejects, and may be tried again", async () => {
 test("a process that cannot save the state exits with 1", async () => {
   const program = `import fs from "node:fs"; import os from "node:os";
     const folder = (process.env.QUORATE_RENDEZVOUS = fs.mkdtempSync(os.tmpdir() + "/unsaved-"));
-    const n = await Node.start({ cluster: "unsaved" });
-    fs.mkdirSync(folder + "/unsaved/state.new");
+    const n = await Node.start({ cluster: "unsaved", isolateTests: false });
+    fs.rmSync(folder, { recursive: true }); fs.writeFileSync(folder, "");
     await n.leave(); fs.rmSync(folder, { recursive: true }); process.exit(0);`;
   const { code, err } = await run(program);
   assert.equal(code, 1);

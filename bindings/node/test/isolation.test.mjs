@@ -2,7 +2,7 @@
 // `cluster-tests/walkthroughs/package` covers runners other than `node:test`.
 // Invariant: no program here knows that this test has started it.
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
+import { execFile } from "node:child_process";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -71,11 +71,8 @@ for (const [options, env] of [
     const running = await game(t, folder, options ?? {});
     assert.deepEqual(await Promise.all([runTest(folder, options, env), runTest(folder, options, env)]), [2, 2]);
     assert.deepEqual([await running.call("rooms"), await running.call("node.get", "n")], [["arena"], "100"]);
-    assert.deepEqual(
-      readdirSync(join(folder, "meeting")),
-      [options?.cluster ?? "quorate"],
-      "the tests have left nothing",
-    );
+    assert.deepEqual(readdirSync(join(folder, "meeting")).sort(), [".tests", options?.cluster ?? "quorate"]);
+    assert.deepEqual(readdirSync(join(folder, "meeting/.tests")), [], "the tests have left nothing");
   });
 }
 
@@ -112,54 +109,54 @@ test("a server that boots after its shutdown joins again, and hears its topics",
 
 test("a test that only names a cluster joins it", async (t) => {
   const folder = place();
-  await game(t, folder, { cluster: "mine" });
-  assert.equal(await runTest(folder, { cluster: "mine" }), 102);
+  const options = { cluster: "mine", project: "mine" };
+  await game(t, folder, options);
+  assert.equal(await runTest(folder, options), 102);
 });
 
-/** Returns a function that starts a program in a project of its own, and gives what that prints. */
-function programs(t) {
+/** Returns a function that runs a program of a project on one machine. It gives the count of starts, or the error. */
+function programs() {
   const folder = place();
-  return async (name, options = "") => {
+  return async (name, { options = "", before = "", env = {} } = {}) => {
     const file = project(
       folder,
       name,
-      `${IMPORT} await new ClusterPresence(${options}).incr("n"); console.log("up"); process.stdin.resume();`,
+      `${IMPORT} ${before}
+      const presence = new ClusterPresence(${options});
+      console.log(await presence.incr("n"));
+      await new ClusterDriver(presence).shutdown();`,
     );
-    const child = spawn(process.execPath, [file], { env: environment(folder, { QUORATE_LOG: "off" }) });
-    t.after(() => child.kill("SIGKILL"));
-    const said = { out: "", err: "" };
-    child.stdout.on("data", (text) => (said.out += text));
-    child.stderr.on("data", (text) => (said.err += text));
-    await until(`${name} is up`, () => said.out);
-    return said;
+    const run = promisify(execFile)(process.execPath, [file], { env: environment(folder, env) });
+    return run.then(({ stdout }) => Number(stdout)).catch(({ stderr }) => stderr);
   };
 }
 
-test("different projects under one chosen name warn, but not two releases or two parts of one", async (t) => {
-  const start = programs(t);
-  const parts = [];
-  for (const name of ["game", "tool"]) parts.push(await start(name, `{ cluster: "parts", project: "mine" }`));
-  const releases = [];
-  for (const name of ["arena-1", "arena-2"]) releases.push(await start(name, `{ cluster: "my-game" }`));
-  const other = await start("chess", `{ cluster: "my-game" }`);
-  await until("all of both projects warn", () => [...releases, other].every(({ err }) => err));
-  for (const { err } of releases) assert.match(err, /another project .*chess\. Give each game its own name/);
-  assert.deepEqual([parts[0].err, parts[1].err], ["", ""]);
+test("a cluster's name belongs to one project, its releases and its parts", async () => {
+  const run = programs();
+  for (const options of ["", `{ cluster: "my-game" }`]) {
+    assert.deepEqual([await run("arena-1", { options }), await run("arena-2", { options })], [1, 2]);
+    assert.match(await run("chess", { options }), /belongs to the project .*arena-2.*its own cluster name/);
+  }
+  assert.equal(await run("tool", { options: `{ cluster: "quorate" }` }), 3);
+  const options = `{ cluster: "parts", project: "mine" }`;
+  assert.deepEqual([await run("game", { options }), await run("tool", { options })], [1, 2]);
 });
 
-test("different projects under the default name both warn, and no others do", async (t) => {
-  const start = programs(t);
-  const same = [await start("arena"), await start("arena")];
-  const named = await start("tool", `{ cluster: "quorate" }`);
-  assert.deepEqual(
-    [...same, named].map(({ err }) => err),
-    ["", "", ""],
-  );
-  const other = await start("chess");
-  await until("all of both projects warn", () => [...same, other].every(({ err }) => err));
-  for (const { err } of same)
-    assert.match(err, /QuorateWarning: another project .*chess\. Give each game its own name/);
-  assert.match(other.err, /another project .*arena\./);
-  assert.equal(other.err.split("QuorateWarning").length, 2);
-  assert.equal(named.err, "");
+test("a process in production needs a URL or oneMachine", async () => {
+  const run = programs();
+  const env = { NODE_ENV: "production" };
+  assert.match(await run("game", { env }), /QUORATE_URL.*oneMachine/);
+  assert.equal(await run("game", { env, options: "{ oneMachine: true }" }), 1);
+  assert.equal(await run("game", { env }), 2);
+});
+
+test("only running tests isolate a process, and a guess in production is refused", async () => {
+  const run = programs();
+  const options = "{ isolateTests: true }";
+  assert.equal(await run("game", { options }), 1);
+  assert.equal(await run("game", { options, before: `import "node:test";` }), 2);
+  assert.equal(await run("game", { options, env: { JEST_WORKER_ID: "1" } }), 3);
+  const QUORATE_URL = `quorate://${"5e".repeat(32)}@127.0.0.1:1`;
+  const env = { npm_lifecycle_event: "test:staging", NODE_ENV: "production", QUORATE_URL };
+  assert.match(await run("game", { options, env }), /looks like a test/);
 });

@@ -150,7 +150,7 @@ test("npx quorate reaches a cluster by its name", async (t) => {
   );
   assert.match((await quorate("doctor", "--cluster", "chess")).out, /node a takes the secret/);
   assert.match((await quorate("keygen")).out, /^[0-9a-f]{64}\n$/);
-  const refused = await quorate("recover", "--cluster", "chess");
+  const refused = await quorate("recover", "--yes", "--cluster", "chess");
   assert.deepEqual([refused.code, refused.text.includes("nothing is to be recovered")], [1, true]);
   assert.match((await quorate("status", "--cluster", "go")).text, /no cluster 'go' runs in .*, only chess/);
   assert.equal((await quorate("serve")).code, 2);

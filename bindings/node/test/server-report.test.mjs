@@ -15,6 +15,8 @@ import { COLYSEUS, play, startGame } from "./colyseus/games.mjs";
 const UNSTARTED = fileURLToPath(new URL("colyseus/unstarted.mjs", import.meta.url));
 const PATIENCE_MS = 30_000;
 
+process.env.QUORATE_RENDEZVOUS = place();
+
 const silent = createSocket("udp4").bind(0, "127.0.0.1");
 await once(silent, "listening");
 silent.unref();

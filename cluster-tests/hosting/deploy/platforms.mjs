@@ -63,7 +63,7 @@ export function compose() {
   return {
     replicas: game.deploy.replicas,
     balancer: balancer.environment,
-    settings: { ...game.environment, QUORATE_URL: `quorate://${SECRET}@${aliases[0]}` },
+    settings: { ...game.environment, QUORATE_URL: `quorate://${SECRET}@${aliases[0]}?trust_dns=deploys` },
     port: 2567,
     readiness: { command: game.healthcheck.test.slice(1), initialDelaySeconds: periodSeconds, periodSeconds },
     name: "game",

@@ -38,6 +38,7 @@
 #define NO_DOUBT 7       /* a wiped machine answers for its voter */
 #define TRUSTS_HALF 8    /* the records of half of the voters are enough */
 #define AWAITS_DEAD 9    /* a machine does not answer for its ended processes */
+#define KILL_CLOSES 10   /* the journal of a killed voter counts as its whole log */
 
 /* Node ids: machine m runs m, then m + 3, then m + 6. */
 #define IDS 9
@@ -61,13 +62,14 @@ byte up, id[NODES], memory[NODES];
 byte copy[NODES], mark[NODES]; /* the versions of the journal and of the trace */
 byte promised[NODES * IDS];    /* the epoch, for each founder */
 short recorded;                /* the nodes that have a record */
+short closed;                  /* the nodes that have stopped in order, and whose journal is there */
 
 /* What a node has heard about its own copy. The view at index NODES is scratch. */
 typedef View {
     bool is_beaten; /* there is a leader, or a better claim */
     byte top_epoch, top_log;
-    short answered, logs, known, founders; /* sets of ids */
-    short leads;                           /* a set of versions */
+    short answered, logs, known, founders, whole; /* sets of ids */
+    short leads;                                  /* a set of versions */
 }
 View view[NODES + 1];
 mtype = { RESUME, BRANCH, BOOTSTRAP };
@@ -89,13 +91,15 @@ hidden short needed;
 
 inline clear(w) {
     view[w].is_beaten = false; view[w].top_epoch = 0; view[w].top_log = 0;
-    view[w].answered = 0; view[w].logs = 0; view[w].known = 0; view[w].founders = 0; view[w].leads = 0
+    view[w].answered = 0; view[w].logs = 0; view[w].known = 0; view[w].founders = 0; view[w].leads = 0;
+    view[w].whole = 0
 }
 
 /* Machine m adds the report of machine `from` to view w. */
 inline hear(w, m, from) {
     view[w].answered = view[w].answered | BIT(id[from]);
     view[w].known = view[w].known | recorded & IDS_ON(BIT(from));
+    IF(epoch[copy[from]] == epoch[BASE(m)]) view[w].whole = view[w].whole | closed & IDS_ON(BIT(from)) END;
     IF(FAULT != IGNORES_STORED || memory[m] == 0 || memory[from] != 0)
         view[w].is_beaten = view[w].is_beaten || HAS(led, from) || CLAIM(from) > CLAIM(m);
         IF(RECORD(from) != 0 && PLACE(RECORD(from)) >= PLACE(BASE(m)))
@@ -130,6 +134,11 @@ inline decide(w, m) {
     }
     found = (BASE(m) == 0 -> BOOTSTRAP : (FAULT == NO_DOUBT -> RESUME : (is_half_lost || is_most_lost -> BRANCH : RESUME)));
     IF(found == BRANCH || found == BOOTSTRAP) needed = ALL END;
+    /* `has_closed_majority` */
+    IF(found == RESUME && view[w].logs == 0 && (view[w].founders & ~view[w].answered) == 0 &&
+            view[w].leads == BIT(BASE(m)) && IS_QUORUM(view[w].whole, BASE(m)))
+        needed = 0
+    END;
     IF(FAULT == OLD_RULE && view[w].logs == 0) needed = 0 END;
     IF(view[w].is_beaten || IS_QUORUM(view[w].logs, view[w].top_log) || (MACHINES(needed) & ~MACHINES(view[w].answered)) != 0 ||
             FAULT == AWAITS_DEAD && (needed & ~view[w].answered) != 0)
@@ -177,6 +186,7 @@ inline apply(m, v) {
     copy[m] = (HAS(holders[v], id[m]) -> v : 0);
     mark[m] = (FAULT == NO_TRACES -> copy[m] : v);
     recorded = recorded & ~IDS_ON(BIT(m)) | BIT(id[m]);
+    closed = closed & ~IDS_ON(BIT(m));
     for (n : 0 .. IDS - 1) { promised[m * IDS + n] = 0 }
     skip
 }
@@ -266,6 +276,7 @@ inline end_process(m, is_clean) {
         copy[m] = (FAULT == OLD_RULE && HAS(led, m) && !HAS(voters[last], id[m]) -> 0 : memory[m]);
         mark[m] = copy[m]
     END;
+    IF((is_clean || FAULT == KILL_CLOSES) && HAS(voters[memory[m]], id[m])) closed = closed | BIT(id[m]) END;
     up = up & ~BIT(m);
     memory[m] = 0;
     id[m] = id[m] + NODES;
@@ -296,7 +307,7 @@ inline wipe(m) {
 #define MAY_END(m) (crashes < CRASHES && HAS(up, m) && id[m] + NODES < IDS)
 #define FAILURES(m) \
     :: d_step { MAY_END(m) -> end_process(m, false) } \
-    :: d_step { MAY_END(m) && memory[m] != 0 && (copy[m] != memory[m] || FAULT == OLD_RULE) -> end_process(m, true) } \
+    :: d_step { MAY_END(m) && memory[m] != 0 && (copy[m] != memory[m] || HAS(voters[memory[m]], id[m]) || FAULT == OLD_RULE) -> end_process(m, true) } \
     :: d_step { wipes < WIPES && !HAS(up, m) -> wipe(m) }
 
 #define LEADS(m) :: HAS(RUNNING(led) & voters[last], id[m]) && memory[m] == last -> writer = m

@@ -48,6 +48,7 @@ restart  lost_write         FAULT=DECIDES_ONCE CRASHES=2 CUTS=2 VOTERS=4 ENTRIES
 restart  lost_write         FAULT=FOUNDER_AGREES CRASHES=2 CUTS=2 VOTERS=4 ENTRIES=0 RACES=1
 restart  lost_write         FAULT=NO_DOUBT CRASHES=2 CUTS=1 VOTERS=4 WIPES=1
 restart  lost_write         FAULT=TRUSTS_HALF CRASHES=2 CUTS=1 VOTERS=3 WIPES=1
+restart  lost_write         FAULT=KILL_CLOSES CRASHES=2 CUTS=1
 restart  lasting_wait       FAULT=AWAITS_DEAD CRASHES=2
 founding none               CRASHES=1 CUTS=1
 founding none               CRASHES=1 CUTS=1 SEEDS=3

@@ -137,7 +137,7 @@ fn reset_deletes_only_the_stopped_cluster_that_is_named() {
     assert!(reset("--cluster chess").unwrap_err().contains("is running"));
     stop(nodes);
     assert!(reset("").unwrap_err().contains("name one"));
-    machine.wait_until(|| reset("--cluster chess").is_ok());
+    assert!(reset("--cluster chess").unwrap().contains("Deleted"));
     let nodes = start();
     assert_eq!(count(&nodes), [1, 2].map(Reply::Integer));
     stop(nodes);

@@ -13,6 +13,7 @@ use super::placement::{Offer, ask};
 use super::save::{Notice, Save};
 use super::wire::Request;
 use crate::api::{Error, ErrorKind, Result};
+use crate::node::Claim;
 
 /// On how many hosts a new room may panic before its creation fails.
 const HOSTS_MAX: usize = 3;
@@ -29,7 +30,7 @@ pub(super) async fn create(
     if kind.exists(id).await? && !vacate(kind, id).await? {
         return Ok(false);
     }
-    let claim = kind.node.claim(&kind.claim_name(id)).await?;
+    let claim = kind.node.claim_keeping(&kind.claim_name(id), Claim::KEEP).await?;
     let Some(claim) = claim.filter(|claim| is_free(claim.saved())) else { return Ok(false) };
     let save = Save::of_new_room(&kind.rules, state, filter).encode();
     let mut offer = Offer { id, save, is_stored: false };
@@ -89,7 +90,9 @@ pub(super) async fn discard(kind: &Kind, id: &str) -> Result<bool> {
     if listing::find(kind, id).await?.is_some() {
         return Ok(false);
     }
-    let Some(claim) = kind.node.claim(&kind.claim_name(id)).await? else { return Ok(false) };
+    let Some(claim) = kind.node.claim_keeping(&kind.claim_name(id), Claim::KEEP).await? else {
+        return Ok(false);
+    };
     claim.finish().await?;
     Ok(claim.saved().is_some())
 }

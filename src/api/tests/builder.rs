@@ -42,7 +42,12 @@ async fn node_with_a_url_joins_a_configured_cluster() -> Result<()> {
     config.cluster.secret_file = Some(folder.path().join("secret"));
     config.node.lock_dir = Some(folder.path().to_owned());
     std::fs::write(folder.path().join("secret"), &secret).unwrap();
-    let first = Node::builder().cluster("game").config(config).start().await?;
+    let first = Node::builder()
+        .cluster("game")
+        .config(config)
+        .folder(folder.path().join("first"))
+        .start()
+        .await?;
     first.db().set("greeting", "hello").await?;
 
     let url = format!("quorate://{secret}@{}/game?join_only=true", first.address());

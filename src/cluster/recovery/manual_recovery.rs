@@ -277,6 +277,7 @@ async fn recover_on_machines(
 ) -> Result<RecoveryReport, Refusal> {
     let is_formed = shared.replica.has_entries();
     let awaits_seeds = shared.machine().discovery.awaits_seeds;
+    let is_lost = view.records().next().is_some();
     match decide(&view) {
         Verdict::Wait(Wait::Owner { node, placement, is_stored })
             if may_forward && (is_stored || !is_formed) =>
@@ -287,12 +288,11 @@ async fn recover_on_machines(
             recover_copy(shared, mode, view, plan).await
         }
         _ if is_formed => recover_member(shared, mode, &view).await,
-        // The reachable machines have records of a cluster, but none has a copy of its state.
-        Verdict::Bootstrap if view.records().next().is_some() => {
-            begin_empty(shared, mode, Origin::Established).await
+        // No reachable machine has a copy. A silent seed may still bring the fleet's state.
+        Verdict::Bootstrap if is_lost || awaits_seeds => {
+            let origin = if awaits_seeds { Origin::Provisional } else { Origin::Established };
+            begin_empty(shared, mode, origin, is_lost).await
         }
-        // The node waits for seeds, one of which may still bring the fleet's state.
-        Verdict::Bootstrap if awaits_seeds => begin_empty(shared, mode, Origin::Provisional).await,
         Verdict::Serve
         | Verdict::Wait(_)
         | Verdict::Join(_)
@@ -306,6 +306,7 @@ async fn begin_empty(
     shared: &Recovery,
     mode: RecoveryMode,
     origin: Origin,
+    is_lost: bool,
 ) -> Result<RecoveryReport, Refusal> {
     let mut formation = None;
     if mode == RecoveryMode::Execute {
@@ -313,7 +314,7 @@ async fn begin_empty(
         formation::form_alone(shared, origin).await?;
         formation = Some(shared.replica.links.formation());
         let text = "`quorate recover` found no copy of the state, and began an empty cluster: every earlier key is lost";
-        if origin == Origin::Established {
+        if is_lost {
             shared.observe(Observation::RolledBack(text));
         }
     }

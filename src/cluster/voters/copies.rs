@@ -307,7 +307,9 @@ fn next_change(
         let may_announce = machines.lacks(peer.node, host) && age < MACHINE_TIMEOUT;
         let host = (role.has_copy() || !may_announce).then(|| machines.label(peer.node, host));
         let is_in_group = group.get_node(&peer.node).is_some();
-        let may_vote = !role.has_copy() || replica.links.peers.may_vote(peer.node);
+        // A replica that only lacks a data folder counts, or every such node would be promoted.
+        let is_willing = replica.links.peers.traits(peer.node).is_none_or(|it| it.may_vote);
+        let may_vote = !role.has_copy() || is_willing;
         nodes.push(Member { session, role, zone, host, health, is_in_group, may_vote });
     }
     let small_fleet = mode.small_fleet();

@@ -250,7 +250,8 @@ pub struct NodeConfig {
     pub notify_keyspace_events: Flags,
     /// The folder for the lock files that distinguish a dead process from an unreachable one. It
     /// must be on a local disk, shared by the host's processes, and writable only by their user.
-    /// Default: `quorate-<user id>` in the temporary directory.
+    /// Default: the folder of the journals with a URL or a rendezvous, and otherwise
+    /// `quorate-<user id>` in the temporary directory.
     pub lock_dir: Option<PathBuf>,
     /// A backup to bootstrap the cluster from. Not a TOML key, or it would apply at every start.
     #[serde(skip)]

@@ -112,6 +112,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 pub(super) struct FleetSetup {
     pub(super) machine: Option<Arc<dyn Machine>>,
     pub(super) former: Option<FormerState>,
+    pub(super) hosting: Hosting,
     /// The folder that the machine's processes share. `None` in a simulation without files.
     pub(super) folder: Option<PathBuf>,
     /// Identifies the real machine, unless the operator has named the host.
@@ -123,6 +124,7 @@ pub(super) struct FleetSetup {
 /// What a node knows about the other machines: its seeds, their DNS names, and network problems.
 pub(super) struct Fleet {
     machine: Option<Arc<dyn Machine>>,
+    hosting: Hosting,
     /// The state that this machine brings along, until the node is in a cluster.
     former: Mutex<Option<FormerState>>,
     /// The folder for merge conflicts. `None` in a simulation that has no files or threads.
@@ -149,6 +151,7 @@ impl Fleet {
     pub(super) fn new(handles: &Handles, start: &Arc<Start>, setup: FleetSetup) -> Self {
         Self {
             machine: setup.machine,
+            hosting: setup.hosting,
             former: Mutex::new(setup.former),
             folder: setup.folder,
             capacity: watch::Sender::new(Capacity { machine: setup.kernel, copy_rate: None }),
@@ -174,8 +177,8 @@ impl Fleet {
         self.machine.as_deref()
     }
 
-    fn hosting(&self) -> Hosting {
-        self.machine.as_ref().map(|it| it.hosting()).unwrap_or_default()
+    const fn hosting(&self) -> Hosting {
+        self.hosting
     }
 
     /// Returns the address at which other nodes reach this one.

@@ -12,7 +12,7 @@ use crate::node::config::Platform;
 /// How many members the line names.
 const MEMBERS_MAX: usize = 5;
 const TEMPORARY: &str = "That is a temporary folder, which a reboot may empty, because this user has no home folder to write to. Set QUORATE_RENDEZVOUS to a permanent one";
-const CONTAINER: &str = "That folder ends with this container, so a replacement of all containers at once loses every key. Set QUORATE_RENDEZVOUS to a folder on a volume, or QUORATE_STORE to a bucket";
+const CONTAINER: &str = "That folder ends with this container, so a replacement of all containers at once loses every key. Mount a named volume there, or set QUORATE_STORE to a bucket";
 
 /// Where a node keeps the state, apart from a data folder and a store.
 #[derive(Debug)]
@@ -72,8 +72,8 @@ fn is_in_container() -> bool {
         || Platform::detect().deploys.is_some()
 }
 
-/// Returns `true` if `folder` is on another file system than the container's own, which is neither
-/// in memory nor an `emptyDir` of Kubernetes.
+/// Returns `true` if `folder` is on another file system than the container's own, which is not
+/// in memory, an `emptyDir` of Kubernetes or an anonymous volume.
 fn is_on_volume(folder: &Path) -> bool {
     let Ok(folder) = folder.canonicalize() else { return false };
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -82,6 +82,11 @@ fn is_on_volume(folder: &Path) -> bool {
         folder.starts_with(mount_point).then_some((mount_point.len(), line))
     });
     above.max_by_key(|(length, _)| *length).is_some_and(|(length, line)| {
-        length > 1 && !line.contains(" - tmpfs ") && !line.contains("empty-dir")
+        let is_id = |part: &str| part.len() == 64 && part.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_anonymous = line
+            .split("/volumes/")
+            .filter_map(|it| it.split_once("/_data"))
+            .any(|(name, _)| is_id(name));
+        length > 1 && !is_anonymous && !line.contains(" - tmpfs ") && !line.contains("empty-dir")
     })
 }

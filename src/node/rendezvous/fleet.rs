@@ -59,13 +59,8 @@ pub(super) async fn start_with_seeds(
     // Its lock is where nodes with data folders have theirs.
     let locks = crate::node::lock_location(&config);
     let copies = StoredCopies::new(dir, locks, keep_state);
-    let hosting = Hosting {
-        bootstrap_wait: Url::bootstrap_wait_variable().map_err(StartError::Config)?,
-        ..Hosting::default()
-    };
-    let machine = FleetMachine { hosting, ..FleetMachine::new(copies) };
     let footing = Footing {
-        machine: Some(Arc::new(machine)),
+        machine: Some(Arc::new(FleetMachine::new(copies))),
         former: former.state.take(),
         ..Footing::new(copy_variable()?.unwrap_or(CopyMode::Always))
     };
@@ -111,7 +106,7 @@ pub(super) async fn start(
     config.node.advertise.get_or_insert(SocketAddr::new(ip, listen.port()));
     let locks = dir.locks(config.node.lock_dir.as_ref());
     let machine =
-        FleetMachine::of_url(StoredCopies::new(dir, locks, keep_state), url, (store, None))?;
+        FleetMachine::of_url(StoredCopies::new(dir, locks, keep_state), url, (store, None));
     let copy = url.copy.or(copy_variable()?).unwrap_or(CopyMode::Auto);
     let footing =
         Footing { machine: Some(machine), former: former.state.take(), ..Footing::new(copy) };
@@ -162,7 +157,7 @@ pub fn assemble_with_store<'a>(
         let dir = folder.seat.dir.clone();
         config.node.lock_dir.get_or_insert_with(|| dir.meeting_path().to_owned());
         let copies = StoredCopies::new(dir, parts.locks.clone(), keep_state);
-        let machine = FleetMachine::of_url(copies, url, (url.store.as_deref().cloned(), bucket))?;
+        let machine = FleetMachine::of_url(copies, url, (url.store.as_deref().cloned(), bucket));
         let copy = url.copy.unwrap_or(CopyMode::Auto);
         let footing = Footing { machine: Some(machine), ..Footing::new(copy) };
         Ok(Box::pin(Node::from_parts(config, parts, footing)).await?)
@@ -213,12 +208,12 @@ impl FleetMachine {
         copies: StoredCopies,
         url: &Url,
         store: (Option<Location>, Option<Bucket>),
-    ) -> Result<Arc<Self>, StartError> {
+    ) -> Arc<Self> {
         let platform = Platform::detect();
         let deployment = platform.deployment.as_deref().map(fnv1a);
         let dns_trust = url.dns_trust_on(&platform);
         let hosting = Hosting {
-            bootstrap_wait: url.bootstrap_wait.or(Url::bootstrap_wait_variable()?),
+            bootstrap_wait: url.bootstrap_wait,
             finds_hosts: url.finds_hosts,
             names_no_other_machine: url.names_no_other_machine(),
             trusts_dns: dns_trust != DnsTrust::Never,
@@ -236,7 +231,7 @@ impl FleetMachine {
             instance: (url.names_no_other_machine() && !platform.stops_first).then_some(instance),
             ..*url.store_options
         };
-        Ok(Arc::new(Self { hosting, store, store_options, ..Self::new(copies) }))
+        Arc::new(Self { hosting, store, store_options, ..Self::new(copies) })
     }
 }
 

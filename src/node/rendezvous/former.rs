@@ -4,7 +4,7 @@
 //! Invariants: one process of the machine takes the state along, and its node starts before any
 //! other; the files are removed only when the new cluster has the state.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate_base::ids::FormationId;
@@ -100,6 +100,5 @@ pub(super) async fn load(
 fn stand_in(dir: &ClusterDir) -> FormationId {
     let saved_at =
         dir.saved_state(Duration::MAX).and_then(|it| it.metadata().ok()?.modified().ok());
-    let saved_at = saved_at.and_then(|it| it.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-    FormationId::first(fnv1a(&saved_at.as_nanos().to_string()))
+    FormationId::first(fnv1a(&format!("{saved_at:?}")))
 }

@@ -256,25 +256,33 @@ impl ClusterDir {
         Ok(fs::metadata(self.file(name))?.modified()?.elapsed().unwrap_or_default())
     }
 
-    /// Writes and syncs a journal's base on another thread. Returns its size.
+    /// Writes and syncs a journal's base on another thread, and gives it its name once `others` has
+    /// put the journal's other files on disk. Returns its size.
     pub(super) async fn write_base(
         &self,
         name: JournalName,
         mut chunks: mpsc::Receiver<Bytes>,
+        others: impl Future<Output = io::Result<()>>,
     ) -> io::Result<u64> {
         let path = self.path().join(name.base());
+        let temp_path = path.with_added_extension("new");
+        let mut file = create_private(&temp_path)?;
         let write = move || {
-            let mut size = 0_u64;
-            replace_synced(&path, &mut |file| {
-                while let Some(chunk) = chunks.blocking_recv() {
-                    size = size.saturating_add(chunk.len() as u64);
-                    file.write_all(&chunk)?;
-                }
-                Ok(())
-            })?;
-            path.parent().map_or(Ok(()), sync_folder).map(|()| size)
+            while let Some(chunk) = chunks.blocking_recv() {
+                file.write_all(&chunk)?;
+            }
+            file.sync_data()?;
+            file.metadata().map(|it| it.len())
         };
-        task::spawn_blocking(write).await?
+        let result = async {
+            let size = task::spawn_blocking(write).await??;
+            others.await?;
+            fs::rename(&temp_path, path)?;
+            let folder = self.path().to_owned();
+            task::spawn_blocking(move || sync_folder(&folder)).await?.map(|()| size)
+        };
+        // Best effort: a cleanup removes a leftover.
+        result.await.inspect_err(|_| drop(fs::remove_file(&temp_path)))
     }
 
     /// Atomically replaces the records of a journal.
@@ -288,8 +296,12 @@ impl ClusterDir {
     /// Replaces the copy of a journal's records that survives a power cut, once the folder is
     /// synced too. Blocks.
     pub(super) fn write_synced(&self, name: JournalName, synced: &Synced) -> io::Result<()> {
-        let bytes = serde_json::to_vec(synced)?;
-        replace_synced(&self.path().join(name.file(SYNCED_SUFFIX)), &mut |it| it.write_all(&bytes))
+        let path = self.path().join(name.file(SYNCED_SUFFIX));
+        let temp_path = path.with_added_extension("new");
+        let mut file = create_private(&temp_path)?;
+        file.write_all(&serde_json::to_vec(synced)?)?;
+        file.sync_data()?;
+        fs::rename(temp_path, path)
     }
 
     pub(super) fn read_synced(&self, name: JournalName) -> Option<Synced> {
@@ -386,24 +398,6 @@ impl ClusterDir {
         let files = self.names().unwrap_or_default();
         files.iter().filter_map(|file| file.strip_prefix(&prefix)?.parse().ok()).max()
     }
-}
-
-/// Gives `path` the contents that `write` produces, once they are on disk. Blocks.
-fn replace_synced(
-    path: &Path,
-    write: &mut dyn FnMut(&mut File) -> io::Result<()>,
-) -> io::Result<()> {
-    let temp_path = path.with_added_extension("new");
-    let result = create_private(&temp_path).and_then(|mut file| {
-        write(&mut file)?;
-        file.sync_data()?;
-        fs::rename(&temp_path, path)
-    });
-    if result.is_err() {
-        // Best effort: a cleanup removes a leftover.
-        let _ignored = fs::remove_file(&temp_path);
-    }
-    result
 }
 
 /// Creates an empty owner-only file, replacing any existing one.

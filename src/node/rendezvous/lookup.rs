@@ -30,9 +30,14 @@ pub(crate) enum SecretInfo {
     Unknown,
 }
 
-/// Lists the clusters that have live processes, sorted by name. Skips unreadable ones.
+/// Lists the clusters that have live processes, sorted by name, with those of tests last. Skips
+/// unreadable ones.
 pub(crate) fn running_clusters(root: &Root) -> Vec<LocalCluster> {
-    root.cluster_dirs().iter().filter_map(read_cluster).collect()
+    [root.cluster_dirs(), root.of_tests().cluster_dirs()]
+        .iter()
+        .flatten()
+        .filter_map(read_cluster)
+        .collect()
 }
 
 fn read_cluster(dir: &ClusterDir) -> Option<LocalCluster> {

@@ -98,7 +98,7 @@ impl OtherSecrets {
     fn objection(&self) -> Option<String> {
         let is_served =
             |name: &str| self.dirs.iter().any(|it| it.name() == name && it.has_processes());
-        let is_left = |it: &&ClusterDir| !is_served(it.name()) && it.has_state(self.keep_state);
+        let is_left = |it: &&ClusterDir| !is_served(it.name()) && it.has_records(self.keep_state);
         let other = self.dirs.iter().find(is_left)?.path().display();
         Some(format!(
             "this machine has a state of this cluster under another secret. To keep it, start with both secrets, as in quorate://NEW,OLD@... If this is another fleet, give it another name, or delete that state with `quorate reset {other}`"

@@ -63,6 +63,12 @@ impl Root {
         Ok(Self::at(&Folder::open(&parent)?.path().join(TESTS_FOLDER)))
     }
 
+    /// Returns where [`Root::for_tests`] is for a process with the same variables.
+    #[cfg(feature = "admin")]
+    pub(super) fn of_tests(&self) -> Self {
+        Self::at(&self.earlier.as_ref().unwrap_or(&self.path).join(TESTS_FOLDER))
+    }
+
     const fn temporary(path: PathBuf) -> Self {
         Self { path, earlier: None, is_temporary: true }
     }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::cluster_dir::{ClusterDir, sync_folder};
 use super::root::Root;
 use super::{Error, JOIN_TIMEOUT};
-use crate::node::Node;
+use crate::node::{LeaveStep, Node};
 
 /// Held by the one process that is choosing where to meet.
 const CHOICE_LOCK: &str = "choice";
@@ -72,10 +72,15 @@ impl Seat {
     /// Keeps the seat until `node` has ended.
     pub(super) fn keep_for(self, node: &Node) {
         let life = node.life().clone();
+        let mut leave = node.delay_leave(LeaveStep::Folder);
         let lock = self.lock;
         task::spawn(async move {
-            life.has_ended().await;
-            drop(lock);
+            tokio::select! {
+                biased;
+                () = life.has_ended() => {}
+                () = leave.begun() => {}
+            }
+            drop((lock, leave));
         });
     }
 }

@@ -4,7 +4,6 @@
 // Invariant: a name has at most one owner, and each new claim gets a higher epoch than all earlier ones.
 "use strict";
 
-const KEEP_MS = 3_600_000;
 /** The id and name of the node, as `owner` reports them. */
 const LOCAL = "local";
 
@@ -29,7 +28,7 @@ class Claims {
   }
 
   /** @param {Data} name @param {number | undefined} keepMs @param {number} number */
-  claim(name, keepMs = KEEP_MS, number) {
+  claim(name, keepMs = Infinity, number) {
     const old = this.#entries.get(keyOf(name));
     if (old?.epoch) return null;
     clearTimeout(old?.timer);

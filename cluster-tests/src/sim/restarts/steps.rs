@@ -70,14 +70,7 @@ impl Fleet {
             note(format!("{:>9.3} {step}    [{}]", self.now.as_secs_f64(), self.describe()));
         }
         match step {
-            Step::Start(machines) => {
-                self.is_founding = self.now.is_zero()
-                    && !self.plan.has_store
-                    && self.seeds().any(|it| !machines.contains(&it));
-                self.processes(machines).into_iter().try_for_each(|it| self.start(it))?;
-                self.is_founding = false;
-                self.tick()?;
-            }
+            Step::Start(machines) => self.start_machines(machines)?,
             Step::Stop(machines) => {
                 let stays =
                     self.running().any(|it| !machines.contains(&(it / SLOTS)) && self.may_vote(it));
@@ -138,6 +131,15 @@ impl Fleet {
             Step::Overload(overload) => self.overload(*overload)?,
         }
         Ok(())
+    }
+
+    fn start_machines(&mut self, machines: &[usize]) -> Outcome {
+        self.is_founding = self.now.is_zero()
+            && !self.plan.has_store
+            && self.seeds().any(|it| !machines.contains(&it));
+        self.processes(machines).into_iter().try_for_each(|it| self.start(it))?;
+        self.is_founding = false;
+        self.tick()
     }
 
     pub(super) fn wait(&mut self, time: Duration) -> Outcome {

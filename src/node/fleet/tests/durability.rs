@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use quorate_base::variables::Variables;
 use quorate_cluster::{Remote, Service, StoreAccess, StoreOptions};
 use quorate_disk::object_store::{Bucket, Fault, Location, Memory};
 

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_base::time::{Clock, Timestamp};
+use quorate_base::variables::Variables;
 use quorate_cluster::CopyMode;
 use quorate_data::command::{ClaimCommand, Command, Reply};
 use quorate_disk::locks::{MemoryHost, Place};
@@ -83,11 +84,13 @@ impl World {
         Box::pin(Node::from_parts(config, parts, footing)).await.unwrap()
     }
 
-    /// Starts one node on each of `machines`, in order.
+    /// Starts one node on each of `machines`, in order. The first does not wait for all seeds.
     async fn fleet(&mut self, machines: &[u8]) -> Vec<Node> {
         let mut nodes = Vec::new();
         for machine in machines {
-            nodes.push(self.start((*machine, 0)).await);
+            let wait = nodes.is_empty().then(|| ("QUORATE_BOOTSTRAP_WAIT".into(), "5s".into()));
+            let variables = Variables::new(Vec::from_iter(wait));
+            nodes.push(variables.scope(Box::pin(self.start((*machine, 0)))).await);
             until_one_cluster(&nodes).await;
         }
         wait_until("the votes are given", || nodes[0].status().voters.len() >= nodes.len().min(3))
@@ -261,6 +264,8 @@ async fn established_clusters_with_data_folders_stay_apart_and_say_so() {
     world.cut(&[1], &[2]);
     let all = [world.fleet(&[1]).await, world.fleet(&[2]).await].concat();
     all.iter().for_each(|node| node.consensus().establish());
+    // A cluster that has only just begun would yield.
+    tokio::time::advance(Duration::from_mins(11)).await;
     world.network.heal();
     wait_until("both report it", || all.iter().all(|node| has_problem(node, "Neither yields")))
         .await;
@@ -350,18 +355,20 @@ async fn survivors_wait_until_returning_machines_prove_the_deaths() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_with_a_data_folder_reports_voters_without_one() {
-    for may_vote in [false, true] {
-        let mut world = World::new(&[1]);
-        world.is_durable = true;
-        let mut nodes = world.fleet(&[1, 2]).await;
-        (world.is_durable, world.config.node.vote) = (false, may_vote);
-        nodes.push(world.start((3, 0)).await);
-        until_one_cluster(&nodes).await;
-        let is_right = || has_problem(&nodes[0], "no data folder") == may_vote;
-        wait_until("the report", is_right).await;
-        assert_holds("the report", 3, is_right).await;
-    }
+async fn votes_move_to_nodes_with_data_folders_and_stay_there() {
+    let mut world = World::new(&[1]);
+    let mut nodes = world.fleet(&[1, 2, 3]).await;
+    world.is_durable = true;
+    let durable = [world.start((4, 0)).await, world.start((5, 0)).await];
+    let has_right_voters = || {
+        let voters = durable[0].status().voters;
+        !voters.is_empty() && voters.iter().all(|id| durable.iter().any(|it| it.id() == *id))
+    };
+    wait_until("the votes move", has_right_voters).await;
+    world.is_durable = false;
+    nodes.push(world.start((6, 0)).await);
+    assert_holds("they stay", 20, has_right_voters).await;
+    assert!(nodes.iter().all(is_ready) && !has_problem(&durable[0], "no data folder"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -260,8 +260,8 @@ impl Recorder for Journal {
             let state = Backup::new(copy.position.index, keyspace);
             let write = async {
                 let mut writer = self.create_writer(&mut self.inner.lock(), copy)?;
-                self.sync_files(Some(&writer)).await?;
-                let size = self.dir.write_base(writer.name(), state.to_chunks()).await?;
+                let others = self.sync_files(Some(&writer));
+                let size = self.dir.write_base(writer.name(), state.to_chunks(), others).await?;
                 writer.has_base = true;
                 let mut inner = self.inner.lock();
                 (inner.base_bytes, inner.adopted) = (size, Some(writer));
@@ -510,8 +510,7 @@ impl Journal {
             }));
         });
         let Some(name) = new_journal.transpose()? else { return Ok(()) };
-        self.sync_files(None).await?;
-        let size = self.dir.write_base(name, chunks).await?;
+        let size = self.dir.write_base(name, chunks, self.sync_files(None)).await?;
         let keeps_old = {
             let mut inner = self.inner.lock();
             let is_new = |writer: &JournalWriter| writer.name() == name;

@@ -518,18 +518,19 @@ async fn a_deleted_folder_is_recreated_with_its_lock_and_journal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_journal_that_cannot_be_synced_at_a_stop_is_reported_and_stays() {
+async fn a_journal_that_cannot_be_synced_is_reported_until_it_can() {
     let (_temp, folder) = folder();
     let node = join(&folder).await;
     let obstacle = cluster_dir(&folder).path().join(format!("{}.0.synced.json.new", node.id()));
     set(&node, "kept").await;
     until(|| std::fs::create_dir(&obstacle).is_ok()).await;
     // That changes the record.
-    join(&folder).await.leave().await;
+    let second = join(&folder).await;
     until(|| node.unsaved().is_some()).await;
-    node.leave().await;
-    assert!(node.status().problems.contains(&node.unsaved().unwrap()));
+    assert!(node.unsaved().is_some_and(|text| node.status().problems.contains(&text)));
     std::fs::remove_dir(obstacle).unwrap();
+    until(|| node.unsaved().is_none()).await;
+    tokio::join!(node.leave(), second.leave());
     let next = join(&folder).await;
     assert!(has_key(&next, "kept").await);
     next.leave().await;

@@ -55,6 +55,6 @@ async fn an_old_file_of_the_user_does_not_expire_as_a_saved_state() {
     let path = cluster_dir(&folder).path().join("state");
     write_old(&path);
     let error = start_in(&folder, "game", Config::default()).await.unwrap_err();
-    assert!(error.to_string().contains("move it out of the folder"), "{error}");
+    assert!(error.to_string().contains("move the file away"), "{error}");
     assert_eq!(fs::read_to_string(path).unwrap(), TEXT);
 }

@@ -9,7 +9,7 @@
 //! node makes one at a time. It never saves or loads such a file by itself.
 //!
 //! `SAVE` and `BGSAVE` write `dump.rdb` into the data folder. Without one, they write
-//! `dump-NODE_ID.rdb` into `node.lock_dir`, by default the folder of the journals. `CONFIG GET dir`
+//! `dump-NODE_ID.rdb` beside the journals, or else into `node.lock_dir`. `CONFIG GET dir`
 //! returns the folder, and clients cannot change it. A save fails if it would replace a file that
 //! quorate has not written, such as the `dump.rdb` of a Redis.
 //!

@@ -22,7 +22,7 @@
 const { Arrival, Busy } = require("./arrival.cjs");
 const { isMatching } = require("./built-in-rooms.cjs");
 const { CLOSED, MAY_RECONNECT } = require("../../internals/colyseus/player-socket.cjs");
-const { PREFIX, pack, unpack } = require("../save/format.cjs");
+const { PREFIX, ROOM_CLAIM, pack, unpack } = require("../save/format.cjs");
 const { YOUNG_MS } = require("../players/reconnect-timeout.cjs");
 const { Obstacle, SHORT_MS, SPLIT, capture, workOf } = require("../save/snapshot.cjs");
 const { releaseClaim } = require("../save/release-claim.cjs");
@@ -195,7 +195,7 @@ class Departure {
   async #reclaim(bytes) {
     const { match, fleet } = this;
     if (await match.isOwner().catch(() => false)) return true;
-    const claim = await fleet.node.claim(PREFIX + match.room.roomId).catch(() => null);
+    const claim = await fleet.node.claim(PREFIX + match.room.roomId, ROOM_CLAIM).catch(() => null);
     if (claim?.saved?.equals(bytes)) {
       match.adoptClaim(claim);
       await fleet.listings.replace(match.internals.listing(match.room)).catch(() => {});

@@ -54,7 +54,7 @@ const { KEEP_HOURS, setAside } = require("../faults/set-aside.cjs");
 const { Suspect } = require("../faults/suspect.cjs");
 const { tellOfSetAside } = require("../players/last-messages.cjs");
 const { Ring, drawPlace } = require("../move/takeover-order.cjs");
-const { PREFIX, markOf, pack, unpack } = require("../save/format.cjs");
+const { PREFIX, ROOM_CLAIM, markOf, pack, unpack } = require("../save/format.cjs");
 const { idleMsAfter } = require("../save/schedule.cjs");
 const { releaseClaim } = require("../save/release-claim.cjs");
 const { backOff, sleep, timeSlice, until } = require("../wait.cjs");
@@ -297,7 +297,7 @@ class VacantRooms {
   async #take(name, suspect, expected, idleMs) {
     const { fleet } = this;
     const { roomId } = suspect;
-    const claim = await fleet.node.claim(name);
+    const claim = await fleet.node.claim(name, ROOM_CLAIM);
     if (!claim) return;
     if (claim.givenUp)
       warn("QUORATE_ROOM_GIVEN_UP", `the room ${roomId} is given up: each process that took it ended soon after`);

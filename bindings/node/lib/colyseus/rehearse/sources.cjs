@@ -109,7 +109,7 @@ async function samplesOfBackup(file, roomId) {
     const error = errorOf("restore", "--cluster", BACKUP_CLUSTER, "--", file);
     if (error !== undefined) throw new Error(`the backup cannot be opened: ${error}`);
     const samples = await readWith(
-      { cluster: BACKUP_CLUSTER },
+      { cluster: BACKUP_CLUSTER, isolateTests: false },
       `the backup has not opened within ${JOIN_MAX_MS / 1000} s`,
       roomId,
     );

@@ -19,7 +19,7 @@ const { HeldSeats } = require("../players/held-seats.cjs");
 const { Leaves } = require("../players/leaves.cjs");
 const { MAY_RECONNECT, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
 const { Saver } = require("../save/saver.cjs");
-const { PREFIX, familyFor, kindFor, pack, unpack } = require("../save/format.cjs");
+const { PREFIX, ROOM_CLAIM, familyFor, kindFor, pack, unpack } = require("../save/format.cjs");
 const { Seats } = require("../players/seats.cjs");
 const { Shape } = require("../state/shape.cjs");
 const { SizeGuard } = require("../save/size-guard.cjs");
@@ -218,7 +218,7 @@ class Match {
   async #begin(hasGivenId) {
     const { room, fleet } = this;
     if (!this.hasCacheHooks) this.contents.noteOrigin();
-    const claim = await fleet.node.claim(PREFIX + room.roomId);
+    const claim = await fleet.node.claim(PREFIX + room.roomId, ROOM_CLAIM);
     // When a process is slow to create a room, Colyseus 0.18 creates it elsewhere too, with the same id.
     if (!claim && hasGivenId && (await fleet.listings.yieldToTwin(room))) return false;
     if (!claim || (claim.saved && (await fleet.vacantRooms.canBeRestored(unpack(claim.saved))))) {

@@ -11,6 +11,8 @@ const { digestOf } = require("../../graph/reflect/source.cjs");
 
 /** The prefix of a room's claim name. The room id follows it. */
 const PREFIX = "room:";
+/** The options of that claim. A room that no process has restored for an hour has no players left. */
+const ROOM_CLAIM = { keepMs: 3_600_000 };
 const MARK_LENGTH = 16;
 const SUMMARY = /^([0-9a-f]{16})([0-9a-f]{16})(open|full)$/;
 const SUMMARY_LENGTH = 36;
@@ -113,6 +115,7 @@ function unpack(bytes) {
 
 module.exports = {
   PREFIX,
+  ROOM_CLAIM,
   SUMMARY_LENGTH,
   familyFor,
   hasSeats,

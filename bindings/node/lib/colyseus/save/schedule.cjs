@@ -16,6 +16,7 @@ const { randomBytes } = require("node:crypto");
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { outside } = require("../tasks/scopes.cjs");
 const { Batch } = require("./batch.cjs");
+const { ROOM_CLAIM } = require("./format.cjs");
 
 const PREFIX = "colyseus:heartbeat:";
 const ID_BYTES = 9;
@@ -26,7 +27,7 @@ const SLICE_MAX_MS = 8;
 /** How far a crash may set back the clock of a room that has no timer and does not read it. */
 const CLOCK_LAG_MAX_MS = 30_000;
 /** How long the cluster keeps the save of a room without an owner. */
-const SAVE_KEPT_MS = 3_600_000;
+const SAVE_KEPT_MS = ROOM_CLAIM.keepMs;
 /** How often the table of processes is read, for each of its rows, to notice a rollback to quorate 0.5. */
 const TABLE_PER_ROW_MS = 2_000;
 /** How long the rooms that are being restored share one read of a heartbeat. */
@@ -174,7 +175,7 @@ class Schedule {
       if (verifiedAt < at && !isUnrestorable) heartbeat.except.push([roomId, verifiedAt]);
     this.#isWriting = true;
     try {
-      const claim = await (this.#claim ??= this.node.claim(this.heartbeat));
+      const claim = await (this.#claim ??= this.node.claim(this.heartbeat, ROOM_CLAIM));
       if (!claim) throw new Error("an earlier attempt has claimed the name");
       this.handle.batchWithSaves();
       await claim.save(JSON.stringify(heartbeat));

@@ -271,7 +271,7 @@ fn decide_for_lineage(
     } else if !missing.is_empty() {
         let missing = missing.into_values().collect();
         Some(Wait::Machines { missing, is_running: may_be_serving })
-    } else if is_in_doubt && !view.silent_seeds.is_empty() {
+    } else if is_in_doubt && view.local.report.keeps_journals && !view.silent_seeds.is_empty() {
         Some(Wait::Seeds(view.silent_seeds.clone()))
     } else {
         None
@@ -292,15 +292,20 @@ fn decide_for_lineage(
         let placement = owner.placement.clone();
         Verdict::Wait(Wait::Owner { node, placement, is_stored: copy.is_stored() })
     } else {
-        let lost = unseen.iter().map(|it| it.formation).filter(|it| it.follows(base.formation()));
-        let begun = frontier.iter().map(|it| it.formation()).chain(lost);
-        let epoch = begun.map(|it| it.epoch).max().unwrap_or_default();
+        let epoch = highest_epoch(base, &frontier, &unseen);
         debug_assert!(
             is_branch || top.compare(base).is_le(),
             "only the newest copy may continue its branch"
         );
         Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch, removal }))
     })
+}
+
+/// Returns the highest epoch that may have begun since `base`.
+fn highest_epoch(base: &Record, frontier: &[&Record], unseen: &[&&Destination]) -> u64 {
+    let lost = unseen.iter().map(|it| it.formation).filter(|it| it.follows(base.formation()));
+    let begun = frontier.iter().map(|it| it.formation()).chain(lost);
+    begun.map(|it| it.epoch).max().unwrap_or_default()
 }
 
 /// Returns the holders of the `frontier` records that no machine accounts for.

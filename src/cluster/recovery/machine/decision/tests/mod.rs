@@ -303,15 +303,11 @@ fn a_pinned_cluster_yields_to_an_earlier_lineage_only_while_it_is_new() {
     let with_copy = restarted(1, 10, &[1]);
     assert!(matches!(decide(&view(&[with_copy.clone(), empty.clone()])), Verdict::Join(_)));
     empty.report.is_new = true;
-    empty.report.knows_new_clusters = true;
     assert_eq!(resume_plan(&view(&[with_copy, empty.clone()])), (10, false));
     for is_pinned in [false, true] {
         let mut earlier = leader(1, &fleet());
         earlier.report.is_pinned = is_pinned;
         earlier.report.is_new = true;
-        // A node of release 0.4.0 joins the pinned cluster, so that one must stay.
-        assert_eq!(decide(&view(&[empty.clone(), earlier.clone()])), Verdict::Serve);
-        earlier.report.knows_new_clusters = true;
         assert_eq!(decide(&view(&[empty.clone(), earlier.clone()])), Verdict::Join(fleet()));
         assert_eq!(decide(&view(&[earlier, empty.clone()])), Verdict::Serve);
     }
