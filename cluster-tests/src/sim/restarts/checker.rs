@@ -12,7 +12,7 @@ use super::machines::SLOTS;
 use super::store::Takes;
 
 /// How much a power cut may cost.
-const SYNC_TIME: Duration = Duration::from_secs(1);
+pub(super) const SYNC_TIME: Duration = Duration::from_secs(1);
 
 /// A part of the state. The number is that of the round that wrote it, except for the counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -226,9 +226,13 @@ impl Checker {
                 errors.entry(kind).or_default().insert(write.item);
             }
         }
-        for write in
-            self.writes.iter_mut().filter(|it| it.acknowledged < round.number && is_visible(it))
-        {
+        // A power cut can separate a round's other items from its keys.
+        let is_copied = |write: &&mut Write| {
+            write.acknowledged < round.number
+                && is_visible(write)
+                && (!write.was_power_cut || matches!(write.item, Item::Key(_)))
+        };
+        for write in self.writes.iter_mut().filter(is_copied) {
             if let Some(holder) = round.holder {
                 write.copies.entry(holder).or_insert(self.takes.now);
             }

@@ -96,6 +96,11 @@ impl Fleet {
         }
         let stale_url = excuses::for_stale_url(self.plan.uses_dns, self.any_removed, true);
         self.may_wait = self.may_wait.or(stale_url);
+        self.forget_unrecorded_leaves();
+    }
+
+    /// Lets the fleet wait for the machines whose leave no disk may show.
+    pub(super) fn forget_unrecorded_leaves(&mut self) {
         for leaver in std::mem::take(&mut self.unrecorded_leaves) {
             self.left_cleanly.remove(&leaver);
             if !self.present.borrow().contains(&leaver) {

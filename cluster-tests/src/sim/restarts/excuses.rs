@@ -25,8 +25,8 @@ pub(super) enum Excuse {
     /// and claims cannot conflict, so they must be carried over.
     SetAsideAfterYielding,
     /// The fleet waits for `recover` because a machine that may have a newer state never returns.
-    /// This does not cover a machine that left a healthy fleet cleanly, unless full disks kept the
-    /// others from recording that before they ended. It excuses no loss.
+    /// This does not cover a machine that left a healthy fleet cleanly, unless full disks or a power
+    /// cut kept the others from recording that. It excuses no loss.
     MachineNeverReturns,
     /// The fleet waits for `recover` because a data folder that may have had a newer state is lost.
     /// This excuses no loss.

@@ -59,6 +59,8 @@ pub(super) struct Fleet {
     pub(super) left_cleanly: BTreeSet<usize>,
     /// Those of them whose leave is not on every disk yet, because some are full.
     pub(super) unrecorded_leaves: BTreeSet<usize>,
+    /// When the last stop of a machine has ended.
+    pub(super) stopped_at: Duration,
     /// The nodes that have ended while their disks were full.
     pub(super) ended_on_full_disks: BTreeSet<NodeId>,
     /// The running processes that drain.
@@ -113,6 +115,7 @@ impl Fleet {
             cut_off: Vec::new(),
             left_cleanly: BTreeSet::new(),
             unrecorded_leaves: BTreeSet::new(),
+            stopped_at: Duration::ZERO,
             ended_on_full_disks: BTreeSet::new(),
             draining: BTreeSet::new(),
             may_wait: None,

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use super::machines::Fleet;
+use super::checker::SYNC_TIME;
+use super::machines::{Fleet, SLOTS};
 use crate::harness::failure::Outcome;
 use crate::harness::rng::Rng;
 use crate::sim::host::EPOCH;
@@ -106,6 +107,12 @@ impl Fleet {
     }
 
     pub(super) fn cut_power(&mut self, machine: usize) -> Outcome {
+        if self.running().any(|it| it / SLOTS == machine) && self.now < self.stopped_at + SYNC_TIME
+        {
+            // The record of that leave is a write of the last second too.
+            self.unrecorded_leaves.extend(&self.left_cleanly);
+            self.forget_unrecorded_leaves();
+        }
         self.reboot(machine)?;
         self.checker.lock().lose_last_second(machine);
         seeded::set_disk_full(false);

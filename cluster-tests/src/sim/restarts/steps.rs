@@ -81,6 +81,7 @@ impl Fleet {
                     }
                 }
                 self.stop(&self.processes(machines))?;
+                self.stopped_at = self.now;
             }
             Step::Kill(machines) => {
                 for process in self.processes(machines) {
