@@ -88,8 +88,10 @@ export interface NodeOptions {
   /**
    * Identifies the project that this process belongs to. Defaults to the name and folder of its package.
    *
-   * A process refuses to start if another project on its machine owns the cluster's name. A new release in another
-   * folder is the same project. To let several packages share a cluster, give them the same value.
+   * A process refuses to start if another project on its machine owns the cluster's name. In production, a package
+   * of the same name in another folder is a new release. Elsewhere, the two paths must also differ only in numbers, in
+   * `blue` and `green`, or below a folder `releases`, because all projects from one template have the same name. To let
+   * several packages or checkouts share a cluster, give them the same value.
    */
   project?: string;
   /** The node's name in the status and in logs, in the same format as `cluster`. Defaults to the node's id. */
@@ -125,8 +127,8 @@ export interface NodeOptions {
    */
   bootstrapExpect?: number | "fleet";
   /**
-   * Lets the state on this machine expire this long after its last process has ended. With 0 it is not kept at all. By
-   * default it stays until `quorate reset` deletes it.
+   * Lets the state on this machine expire this long after its last process has ended. With 0, a process that
+   * starts the cluster deletes it. By default it stays until `quorate reset` deletes it.
    *
    * The copy in a store does not expire. A node that is `alone`, or has a `dataDir` and no URL, refuses this option.
    */

@@ -38,7 +38,7 @@ pub(super) fn reset(arguments: &Reset, environment: &Environment) -> Result<Stri
     for dir in &chosen {
         runtime.block_on(dir.reset()).map_err(|error| Failure::of_meeting(&error))?;
     }
-    Ok(format!("Deleted the state in {folders}.\n"))
+    Ok(format!("Deleted the state in {folders}. Other machines and a store keep their copies.\n"))
 }
 
 /// Returns the folders that the arguments mean, and that have anything to delete.

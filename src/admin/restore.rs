@@ -56,7 +56,9 @@ impl Restore {
             return Ok(format!("{summary}\n"));
         }
         node.unsaved().map_or(Ok(()), |why| Err(Failure::Fatal(why)))?;
-        Ok(format!("{summary}\nStart a process on this machine first.\n"))
+        Ok(format!(
+            "{summary}\nStart a process on this machine first. Other machines would serve their old state until then, and lose those writes.\n"
+        ))
     }
 
     /// Returns the value of `node.restore`.
@@ -80,7 +82,12 @@ impl Restore {
         let Some(url) = self.url.as_ref().or(environment.url.as_ref()) else {
             if self.cluster.is_none() && self.config.is_none() {
                 return usage(
-                    "set QUORATE_URL, or give --url or --cluster; a cluster without a name is called 'quorate'",
+                    "set QUORATE_URL, or give --url or --cluster; a cluster without a name is called 'quorate'. For a server without peers, use `quorate serve --restore FILE`",
+                );
+            }
+            if self.cluster.as_ref().is_some_and(|name| environment.root.has_only_servers(name)) {
+                return usage(
+                    "that state belongs to a server without peers. Delete it with `quorate reset`, and start `quorate serve --restore FILE`",
                 );
             }
             return Ok(options);

@@ -153,7 +153,7 @@ fn not_found(
     let others =
         if clusters.is_empty() { String::new() } else { format!(", only {}", names(clusters)) };
     Failure::Fatal(format!(
-        "no cluster{quoted_name} runs in {}{others}. Use the user and the QUORATE_RENDEZVOUS of the game, or set QUORATE_URL",
+        "no cluster{quoted_name} runs in {}{others}. Start a process of it, use the user and the QUORATE_RENDEZVOUS of the game, or set QUORATE_URL",
         environment.root.path().display()
     ))
 }

@@ -28,8 +28,10 @@ pub(crate) struct FormerState {
     pub(crate) state: (u64, Keyspace),
     pub(crate) formation: FormationId,
     pub(crate) folder: PathBuf,
-    /// Whether the cluster has served in earnest, and this process runs in production.
-    pub(crate) is_deployed: bool,
+    /// Whether the cluster has served in earnest.
+    pub(crate) was_deployed: bool,
+    /// Whether this process runs in production.
+    pub(crate) is_production: bool,
     /// Deletes its files.
     pub(crate) remove: BoxFuture<'static, ()>,
 }
@@ -81,10 +83,15 @@ pub(super) fn merge_after_join(node: &Node) {
     let fleet = node.fleet();
     let Some(former) = fleet.former.lock().take() else { return };
     let founded_at = fleet.consensus.history().formation.founded_at();
-    if !former.is_deployed && founded_at < node.0.started.as_millis() {
+    if !(former.was_deployed && former.is_production) && founded_at < node.0.started.as_millis() {
+        let merge = if former.was_deployed {
+            ", and a start with NODE_ENV=production merges it"
+        } else {
+            ""
+        };
         let folder = former.folder.display();
         return tracing::warn!(
-            "this process has joined an existing fleet, and does not use the state that its machine has in {folder}. `quorate reset {folder}` deletes that"
+            "this process has joined an existing fleet, and does not use the state that its machine has in {folder}. `quorate reset {folder}` deletes that{merge}"
         );
     }
     let merging = node.clone();

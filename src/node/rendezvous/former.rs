@@ -4,6 +4,7 @@
 //! Invariants: one process of the machine takes the state along, and its node starts before any
 //! other; the files are removed only when the new cluster has the state.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -23,6 +24,19 @@ use crate::node::fleet::{FormerState, fnv1a};
 
 /// Says that the cluster has served in earnest, and not only a developer.
 const DEPLOYED_NOTE: &str = "deployed";
+/// Names the data folder that has taken the state along.
+const MOVED_NOTE: &str = "moved";
+
+/// Fails if the state of `dir` has moved into a data folder, which this process was not given.
+pub(super) fn refuse_moved(dir: &ClusterDir) -> Result<(), Error> {
+    let data_dir = dir.note(MOVED_NOTE).filter(|it| Path::new(it).exists());
+    match data_dir.filter(|_| !dir.has_state(Duration::MAX)) {
+        Some(folder) => Err(Error::refusal(format!(
+            "the state has moved into the data folder {folder}, and this process would begin empty. Start it with that data folder. To begin empty, move the folder away"
+        ))),
+        None => Ok(()),
+    }
+}
 
 /// Records that the cluster of `dir` serves in earnest.
 pub(super) fn note_deployed(dir: &ClusterDir) -> Result<(), Error> {
@@ -43,20 +57,18 @@ pub(super) struct Found {
 }
 
 /// Loads the state in the folder of `seat`. If its cluster is still running, this waits for its
-/// end, but leaves a developer's cluster alone.
+/// end.
 pub(super) async fn load(
     seat: Seat,
     config: &Config,
     keep_state: Duration,
 ) -> Result<Found, Error> {
     let dir = seat.dir.clone();
-    let is_production = Platform::is_production();
-    let is_deployed = is_deployed(&dir);
     let locks = dir.locks(None);
     let mut told_at: Option<Instant> = None;
     let turn = loop {
         let is_running = !dir.members(&locks)?.is_empty();
-        if is_running && !is_deployed && !is_production || !dir.has_state(keep_state) {
+        if !dir.has_state(keep_state) {
             return Ok(Found::default());
         }
         if !is_running
@@ -68,7 +80,7 @@ pub(super) async fn load(
         if is_running && told_at.is_none_or(|at| at.elapsed() >= timeouts::WARNING_INTERVAL) {
             told_at = Some(Instant::now());
             tracing::warn!(
-                "waiting for the processes that serve the cluster in {} without this one's URL or secret. Stop them, and this process takes their state along",
+                "waiting for the processes that serve the cluster in {} without this one's URL or secret. Stop them, and this process takes their state along. If it is meant for another cluster, give it another name",
                 dir.path().display()
             );
         }
@@ -81,7 +93,9 @@ pub(super) async fn load(
     let folder = dir.path().to_owned();
     let formation = if newest.formation.is_some() { newest.formation } else { stand_in(&dir) };
     // Release 0.8.0 wrote no note.
-    let is_deployed = is_production && (is_deployed || dir.earlier().is_some());
+    let was_deployed = is_deployed(&dir) || dir.earlier().is_some();
+    let data_dir = config.node.data_dir.as_ref().and_then(|it| std::path::absolute(it).ok());
+    dir.set_note(MOVED_NOTE, data_dir.as_ref().and_then(|it| it.to_str()))?;
     let remove = async move {
         dir.remove_state().await;
         drop((lock, seat));
@@ -90,7 +104,8 @@ pub(super) async fn load(
         state: state.into_parts(),
         formation,
         folder,
-        is_deployed,
+        was_deployed,
+        is_production: Platform::is_production(),
         remove: remove.boxed(),
     });
     Ok(Found { state, _turn: Some(turn) })

@@ -15,7 +15,7 @@ use quorate_cluster::CopyMode;
 use super::announcement::{Keeping, announce};
 use super::cluster_dir::{ClusterDir, Scope};
 use super::former::{self, Found};
-use super::refusals::OtherSecrets;
+use super::refusals::OtherFleets;
 use super::seat::Seat;
 use super::secrets::FleetFolder;
 use super::server::Server;
@@ -140,6 +140,9 @@ impl Options {
 
     async fn begin_in(&self, root: &Root, seat: Seat, config: Config) -> Result<Node, Error> {
         let dir = &seat.dir;
+        if config.node.restore.is_none() {
+            former::refuse_moved(dir)?;
+        }
         let config = adapt_config(config, dir)?;
         let keep_state = self.age_max();
         let node =
@@ -160,7 +163,8 @@ impl Options {
         let tags = fleet::tags(config)?;
         let mut folder = FleetFolder::open(root, &config.cluster.id, &tags, keep_state).await?;
         if !self.is_test && config.node.restore.is_none() && config.node.data_dir.is_none() {
-            folder.other_secrets = OtherSecrets::check(root, &folder.seat.dir, keep_state)?;
+            folder.other_fleets =
+                OtherFleets::check(root, &folder.seat.dir, given_name, keep_state)?;
         }
         refusals::note_name(&folder.seat.dir, given_name)?;
         Ok((folder, self.load_former(root, config, given_name, keep_state).await?))

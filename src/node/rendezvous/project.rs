@@ -43,13 +43,16 @@ impl Project {
     /// Returns `true` if this is a release of `owner`, or the same one.
     ///
     /// All projects from one template have the same package name. So during development, two folders
-    /// that both exist must also look like releases: they may differ only in numbers and hashes.
+    /// that both exist must also look like releases: see [`without_release`].
     fn continues(&self, owner: &Self, is_deployed: bool) -> bool {
+        if self.folder.is_some() && self.folder == owner.folder {
+            return true;
+        }
         if self.name.is_some() && owner.name.is_some() && self.name != owner.name {
             return false;
         }
         let (Some(ours), Some(theirs)) = (&self.folder, &owner.folder) else { return true };
-        is_deployed || !theirs.exists() || without_numbers(ours) == without_numbers(theirs)
+        is_deployed || !theirs.exists() || without_release(ours) == without_release(theirs)
     }
 
     fn describe(&self) -> String {
@@ -87,9 +90,12 @@ impl Project {
     }
 }
 
-/// Returns the words of a path, without those that have a digit.
-fn without_numbers(path: &Path) -> Vec<String> {
+/// Returns the words of a path, without those that name a release: numbers, `blue`, `green`, and
+/// whatever is in a folder `releases`.
+fn without_release(path: &Path) -> Vec<String> {
     let text = path.to_string_lossy();
-    let words = text.split(|it: char| !it.is_alphanumeric());
-    words.filter(|it| !it.contains(|it: char| it.is_ascii_digit())).map(str::to_owned).collect()
+    let words = text.split(|it: char| !it.is_alphanumeric()).take_while(|it| *it != "releases");
+    let is_release =
+        |it: &&str| it.contains(|it: char| it.is_ascii_digit()) || ["blue", "green"].contains(it);
+    words.filter(|it| !is_release(it)).map(str::to_owned).collect()
 }

@@ -66,32 +66,43 @@ pub(super) fn refuse_beside_fleet(root: &Root, name: &Label) -> Result<(), Error
     let dirs = root.cluster_dirs();
     let Some(fleet) = dirs.iter().find(is_fleet) else { return Ok(()) };
     let folder = fleet.path().display();
+    let name = fleet.cluster().unwrap_or_else(|| name.clone());
     Err(Error::refusal(format!(
         "this machine has the state of a fleet for the cluster '{name}', but this process has neither QUORATE_URL nor a secret, and would serve a cluster of its own. Give it the fleet's settings, or another cluster name. If the machine has left that fleet, run `quorate reset {folder}`"
     )))
 }
 
-/// The states that a machine has under other secrets, for a fleet that is new there.
+/// The states that a machine has of a fleet that seems new there, because its URL has lost the old
+/// secret, or has lost or gained the cluster's name.
 #[derive(Debug, Default)]
-pub(super) struct OtherSecrets {
+pub(super) struct OtherFleets {
     dirs: Vec<ClusterDir>,
+    cluster: Option<Label>,
     keep_state: Duration,
 }
 
-impl OtherSecrets {
-    /// Fails if `own` is new, and its cluster has a state under another secret that nobody serves.
+impl OtherFleets {
+    /// Fails if `own` is new, and nobody serves one of those states. `given_name` is the cluster's
+    /// name unless a URL has one.
     pub(super) fn check(
         root: &Root,
         own: &ClusterDir,
+        given_name: &Label,
         keep_state: Duration,
     ) -> Result<Self, Error> {
         if own.has_records(keep_state) {
             return Ok(Self::default());
         }
+        let (cluster, tags) = (own.cluster(), own.tags());
+        let is_renamed = |other: &ClusterDir| {
+            other.tags().iter().any(|tag| tags.contains(tag))
+                && other.is_called(given_name)
+                && [&cluster, &other.cluster()].contains(&&Some(given_name.clone()))
+        };
         let mut dirs = root.cluster_dirs();
-        dirs.retain(|it| it.scope() == Scope::Fleet && it.cluster() == own.cluster());
-        dirs.retain(|it| it.name() != own.name());
-        let others = Self { dirs, keep_state };
+        dirs.retain(|it| it.scope() == Scope::Fleet && it.name() != own.name());
+        dirs.retain(|it| it.cluster() == cluster || is_renamed(it));
+        let others = Self { dirs, cluster, keep_state };
         others.objection().map_or(Ok(others), |text| Err(Error::refusal(text)))
     }
 
@@ -99,9 +110,14 @@ impl OtherSecrets {
         let is_served =
             |name: &str| self.dirs.iter().any(|it| it.name() == name && it.has_processes());
         let is_left = |it: &&ClusterDir| !is_served(it.name()) && it.has_records(self.keep_state);
-        let other = self.dirs.iter().find(is_left)?.path().display();
+        let other = self.dirs.iter().find(is_left)?;
+        let cause = match other.cluster().filter(|it| Some(it) != self.cluster.as_ref()) {
+            Some(name) => format!("under the name '{name}'. To keep it, put /{name} after the URL's hosts. If this is another fleet, give it another secret"),
+            None => "under another secret. To keep it, start with both secrets, as in quorate://NEW,OLD@... If this is another fleet, give it another name".to_owned(),
+        };
+        let folder = other.path().display();
         Some(format!(
-            "this machine has a state of this cluster under another secret. To keep it, start with both secrets, as in quorate://NEW,OLD@... If this is another fleet, give it another name, or delete that state with `quorate reset {other}`"
+            "this machine has a state of this cluster {cause}, or delete that state with `quorate reset {folder}`"
         ))
     }
 
@@ -112,7 +128,7 @@ impl OtherSecrets {
             return;
         }
         let node = node.clone();
-        node.clone().spawn_until_end("other secrets", async move {
+        node.clone().spawn_until_end("other fleets", async move {
             while !node.consensus().has_leader() {
                 if let Some(text) = self.objection() {
                     return node.fail(&text);

@@ -119,6 +119,14 @@ impl Root {
         }
     }
 
+    /// Returns `true` if servers without peers have the only states of that name.
+    #[cfg(feature = "admin")]
+    pub(crate) fn has_only_servers(&self, name: &quorate_base::ids::Label) -> bool {
+        let mut dirs = self.cluster_dirs();
+        dirs.retain(|it| it.is_called(name) && it.has_state(std::time::Duration::MAX));
+        !dirs.is_empty() && dirs.iter().all(|it| it.scope() == super::cluster_dir::Scope::Server)
+    }
+
     /// Lists the folders of all clusters, sorted by name. Skips unusable ones.
     pub(crate) fn cluster_dirs(&self) -> Vec<ClusterDir> {
         let mut found = Vec::new();

@@ -91,7 +91,7 @@ fn refuse_two_states(kept: &ClusterDir, earlier: &ClusterDir) -> Result<(), Erro
         return Ok(());
     }
     Err(Error::refusal(format!(
-        "this machine has two states of the cluster: one in {}, and one that release 0.8.0 or earlier has begun since, in {}. Stop all processes, and delete the one that you give up with `quorate reset FOLDER`",
+        "this machine has two states of the cluster: one in {}, and one in {}, which release 0.8.0 or a process without a home folder has written since. Stop all processes, and delete the one that you give up with `quorate reset FOLDER`",
         kept.path().display(),
         earlier.path().display()
     )))

@@ -14,7 +14,7 @@ use quorate_disk::locks::{Folder, Share};
 
 use super::Error;
 use super::cluster_dir::{ClusterDir, Scope};
-use super::refusals::OtherSecrets;
+use super::refusals::OtherFleets;
 use super::root::Root;
 use super::seat::{self, Seat};
 use crate::node::Node;
@@ -42,7 +42,7 @@ pub(super) struct FleetFolder {
     pub(super) seat: Seat,
     /// The tag files that link this process's secrets to the folder.
     links: Vec<String>,
-    pub(super) other_secrets: OtherSecrets,
+    pub(super) other_fleets: OtherFleets,
 }
 
 impl FleetFolder {
@@ -80,13 +80,13 @@ impl FleetFolder {
         let links = tags.iter().filter(|tag| seat.dir.first_tag() != Some(tag)).map(link);
         let links: Vec<_> = links.collect();
         write_links(&seat.dir, &links)?;
-        Ok(Self { seat, links, other_secrets: OtherSecrets::default() })
+        Ok(Self { seat, links, other_fleets: OtherFleets::default() })
     }
 
     /// Keeps the seat and maintains the links until the node ends.
     pub(super) fn keep_for(self, node: &Node) {
-        let Self { seat, links, other_secrets } = self;
-        other_secrets.watch(node);
+        let Self { seat, links, other_fleets } = self;
+        other_fleets.watch(node);
         let dir = seat.dir.clone();
         seat.keep_for(node);
         if links.is_empty() {

@@ -65,28 +65,35 @@ function isTestGuessed() {
   return !isGiven && !hasTestRunner() && !testWorker();
 }
 
-/** The nearest folder with a `package.json` above the main script, outside `node_modules`. */
-function projectFolder() {
-  const script = process.argv[1] && existsSync(process.argv[1]) ? realpathSync(process.argv[1]) : undefined;
-  const start = script && !script.includes("node_modules") ? dirname(script) : process.cwd();
-  for (let folder = start; folder !== dirname(folder); folder = dirname(folder)) {
-    if (existsSync(join(folder, "package.json"))) return folder;
+/** Returns the name in the `package.json` of a folder. @param {string} folder @returns {string | undefined} */
+function packageName(folder) {
+  try {
+    const { name } = JSON.parse(readFileSync(join(folder, "package.json"), "utf8").trim());
+    return typeof name === "string" ? name : undefined;
+  } catch {
+    return undefined;
   }
-  return start;
 }
 
-/** Returns the name and the folder of this process' package, as far as they can be read. */
+/**
+ * Returns the nearest package above the main script, outside `node_modules`. One with a name comes first, because a
+ * build's folder often has a `package.json` only for the type of its modules.
+ *
+ * @returns {{ name?: string, folder?: string }}
+ */
 function project() {
-  /** @type {{ name?: string, folder?: string }} */
-  const found = {};
+  const folders = [];
   try {
-    found.folder = projectFolder();
-    const { name } = JSON.parse(readFileSync(join(found.folder, "package.json"), "utf8").trim());
-    if (typeof name === "string") found.name = name;
+    const script = process.argv[1] && existsSync(process.argv[1]) ? realpathSync(process.argv[1]) : undefined;
+    folders.push(script && !script.includes("node_modules") ? dirname(script) : process.cwd());
   } catch {
-    // A script needs no package, and the working directory may have been deleted.
+    // The working directory was deleted.
+    return {};
   }
-  return found;
+  for (let folder = folders[0]; folder !== dirname(folder); ) folders.push((folder = dirname(folder)));
+  const packages = folders.filter((folder) => existsSync(join(folder, "package.json")));
+  const folder = packages.slice(0, 2).find(packageName) ?? packages[0] ?? folders[0];
+  return { name: packageName(folder), folder };
 }
 
 /** Returns whether a developer may stop this process at a breakpoint. */

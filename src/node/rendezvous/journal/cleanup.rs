@@ -35,6 +35,10 @@ impl Journal {
     /// Removes superseded copies: those of dead processes, and this node's unneeded ones.
     pub(in crate::node::rendezvous) async fn clean_up(&self, node: &Node) {
         self.remove_superseded(node).await;
+        self.note_takeover();
+    }
+
+    pub(super) fn note_takeover(&self) {
         if self.dir.earlier().is_some()
             && let Err(error) = self.dir.note_takeover()
         {

@@ -415,6 +415,7 @@ impl Journal {
     pub(super) async fn close(&self, node: &Node, must_keep: bool) -> io::Result<()> {
         // This also drops the journal of a rotation that the stop has interrupted.
         self.refresh().await;
+        self.note_takeover();
         let _guard = self.io_lock.lock().await;
         if must_keep && !self.inner.lock().is_complete() {
             self.rotate(node).await?;

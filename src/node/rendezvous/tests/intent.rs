@@ -83,6 +83,7 @@ async fn a_new_url_takes_the_state_along_and_is_then_required() {
     home.assert_refuses(&[], "quorate reset").await;
     home.assert_refuses(&[("QUORATE_ONE_MACHINE", "true")], "quorate reset").await;
     home.assert_refuses(&[("QUORATE_URL", &other)], "both secrets").await;
+    home.assert_refuses(&[("QUORATE_URL", &format!("{right}/named"))], "put /game after").await;
     let node = home.start(Options::default(), &[("QUORATE_URL", &right)]).await.unwrap();
     assert!(has_key(&node, "fleet").await);
     node.command(command("DEL alone")).await.unwrap();
@@ -115,6 +116,9 @@ async fn a_name_belongs_to_one_project_and_its_releases() {
         (project("chess", "releases/1"), true),
         (project("poker", "releases/2"), false),
         (project("chess", "releases/2"), true),
+        (project("chess", "releases/next"), true),
+        (project("renamed", "releases/next"), true),
+        (project("chess", "releases/next"), true),
         (project("chess", "from-the-same-template"), false),
         (project("chess", "green").one_machine(), true),
         (Options::default().project(Project::named("chess")), true),
@@ -207,4 +211,21 @@ async fn a_node_with_a_secret_takes_its_journal_into_a_new_data_folder() {
         assert_eq!(node.command(command("INCR starts")).await.unwrap(), Reply::Integer(starts));
         node.leave().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_whose_state_has_moved_into_a_data_folder_needs_that() {
+    let (temp, folder) = folder();
+    let start = async |data_dir: Option<PathBuf>| {
+        let mut config = Config::default();
+        config.node.data_dir = data_dir;
+        Options::default().folder(&folder).server(None).begin_configured(config).await
+    };
+    for (starts, data_dir) in (1..).zip([None, None, Some(temp.path().join("data"))]) {
+        let node = start(data_dir).await.unwrap();
+        timeout(TEST_TIMEOUT, node.ready()).await.unwrap();
+        assert_eq!(node.command(command("INCR starts")).await.unwrap(), Reply::Integer(starts));
+        node.leave().await;
+    }
+    assert!(start(None).await.unwrap_err().to_string().contains("has moved into the data folder"));
 }
