@@ -132,6 +132,12 @@ impl Checker {
         Round { number: self.clock, machine: process / SLOTS, process, holder, is_isolated: false }
     }
 
+    /// Returns where the node of `round` keeps a write now. Its disk may have filled meanwhile.
+    fn holder_of(&self, round: Round) -> Option<Holder> {
+        let is_full = self.full_disks.contains(&round.machine);
+        round.holder.map(|it| if is_full { Holder::Process(round.process) } else { it })
+    }
+
     /// Records an acknowledged write.
     pub(super) fn acknowledge(&mut self, round: Round, item: Item, is_delete: bool) {
         if matches!(item, Item::Counter(_)) && !round.is_isolated {
@@ -143,7 +149,7 @@ impl Checker {
                 excuse => self.excused.extend(excuse.flatten()),
             }
         }
-        let copies = BTreeMap::from_iter(round.holder.map(|it| (it, self.takes.now)));
+        let copies = BTreeMap::from_iter(self.holder_of(round).map(|it| (it, self.takes.now)));
         let voters = self.voters.get(&round.process).cloned().unwrap_or_default();
         let was_disk_full = voters.running.iter().any(|it| self.full_disks.contains(&(it / SLOTS)));
         self.writes.push(Write {
@@ -232,8 +238,9 @@ impl Checker {
                 && is_visible(write)
                 && (!write.was_power_cut || matches!(write.item, Item::Key(_)))
         };
+        let holder = self.holder_of(*round);
         for write in self.writes.iter_mut().filter(is_copied) {
-            if let Some(holder) = round.holder {
+            if let Some(holder) = holder {
                 write.copies.entry(holder).or_insert(self.takes.now);
             }
         }
