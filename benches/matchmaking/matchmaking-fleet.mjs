@@ -32,7 +32,7 @@ async function start(at) {
   const cluster = { cluster: "matchmaking", listen: `${NEAR}:${port}`, advertise: `${FAR}:${port}`, config: CONFIG };
   const place = { file: `${import.meta.dirname}/matchmaking-game.mjs`, at, count, port };
   Object.assign(place, redis ? { redis: `${FAR}:${REDIS_PORT}` } : { cluster });
-  const env = { TMPDIR: folder(), NODE_ENV: "production" };
+  const env = { TMPDIR: folder(), NODE_ENV: "production", QUORATE_ONE_MACHINE: "true" };
   if (side === "before") {
     place.package = `${before}/index.mjs`;
     env.NAPI_RS_NATIVE_LIBRARY_PATH = undefined;

@@ -278,7 +278,7 @@ def damage(fleet):
     assert "FAIL  store" in fleet.command("doctor")
     fleet.write("head", head)
     until(lambda: problem(pods, name))
-    output = fleet.command("recover")
+    output = fleet.command("recover", "--yes")
     assert until(lambda: pods[0].call("GET counter")) and until(lambda: problem(pods, "may be lost")), output
     # The leader writes the spare head at its start, and then after its new snapshot.
     until(lambda: pods[0].status()["store"]["lists"] >= 5)

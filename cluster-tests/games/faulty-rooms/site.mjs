@@ -35,6 +35,7 @@ export class Site {
     const urlFor = (own) => `quorate://${secret}@${[...new Set([own, ...addresses])]}/faulty-rooms`;
     this.#env = {
       NODE_ENV: "production",
+      QUORATE_ONE_MACHINE: "true",
       NODE_OPTIONS: "--max-old-space-size=256",
       OPTIONS: JSON.stringify(options),
       ...(isContainer && { QUORATE_URL: urlFor(addresses[0]), QUORATE_STORE: `file://${store}` }),

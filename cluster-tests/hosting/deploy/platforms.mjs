@@ -58,7 +58,8 @@ export function kubernetes() {
 /** Follows compose-deploy.sh. @returns {import("../platform/service.mjs").Platform & { replicas: number, balancer: object }} */
 export function compose() {
   const { game, balancer } = loadAll(read("compose.yaml"))[0].services;
-  const { aliases } = game.networks.default;
+  // The parser leaves a merge key as it is.
+  const { aliases } = game["<<"].networks.default;
   const periodSeconds = parseInt(game.healthcheck.interval);
   return {
     replicas: game.deploy.replicas,
@@ -72,7 +73,7 @@ export function compose() {
     order: "overlap",
     overlapSeconds: Number(read("compose-deploy.sh").match(/^ *sleep (\d+)/m)[1]),
     stopsInTurn: true,
-    graceSeconds: parseInt(game.stop_grace_period),
+    graceSeconds: parseInt(game["<<"].stop_grace_period),
     mustExitCleanly: true,
   };
 }

@@ -205,7 +205,7 @@ async function staysHalted() {
 /** The remedy of docs/fleet/recovery.md. */
 async function recover() {
   const [{ machine, program }] = games();
-  const command = [process.env.QUORATE_BIN, "recover"];
+  const command = [process.env.QUORATE_BIN, "recover", "--yes"];
   await inTime(async () => assert.equal(await new Program(command, on(machine, platform.settings)).ended, 0));
   await inTime(() => program.ask("rooms"));
   await settle();

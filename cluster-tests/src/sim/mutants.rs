@@ -377,10 +377,14 @@ fn try_seed(
     mutant: &Mutant,
 ) -> Outcome<Option<String>> {
     let mut replay = mutant_command(program, active);
-    replay.args(["sim", "--jobs", "1", "--from", &seed.to_string(), "--count", "1"]);
+    replay.args(["sim", "--jobs", "1", "--seeds", &format!("{seed}..{}", seed + 1)]);
     replay.args(mutant.fleet.then_some("--fleet")).args(mutant.light.then_some("--light"));
-    replay.args(mutant.restarts.then_some("--restarts"));
-    let output = replay.args(["--seconds", &seconds.to_string()]).output()?;
+    if mutant.restarts {
+        replay.arg("--restarts");
+    } else {
+        replay.args(["--seconds", &seconds.to_string()]);
+    }
+    let output = replay.output()?;
     if output.status.success() {
         return Ok(None);
     }
