@@ -55,7 +55,14 @@ test("a process with two servers warns once, and not in a test", () => {
     for (const io of servers) await io.fetchSockets();
     for (const io of servers) await io.of("/").adapter.close();`;
   const warnings = (more) => {
-    const env = { ...process.env, ...NO_TEST, ...RAILWAY, QUORATE_RENDEZVOUS: place(), QUORATE_ONE_MACHINE: "true", ...more };
+    const env = {
+      ...process.env,
+      ...NO_TEST,
+      ...RAILWAY,
+      QUORATE_RENDEZVOUS: place(),
+      QUORATE_ONE_MACHINE: "true",
+      ...more,
+    };
     const options = { cwd: fileURLToPath(new URL("..", import.meta.url)), env, encoding: "utf8", timeout: 40_000 };
     const { stderr, status } = spawnSync(process.execPath, ["--input-type=module", "-e", program], options);
     assert.equal(status, 0, stderr);

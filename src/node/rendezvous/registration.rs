@@ -293,7 +293,10 @@ impl LeaveHook for Registration {
             let is_relieved = node.consensus().is_relieved();
             if !matches!(*stage, Stage::Last { .. }) {
                 // The members that stay may all be light, so keep every entry if no replica took over.
-                let must_keep = !is_relieved && has_light_nodes(node);
+                // Without a usable folder, even the only node cannot know that it is the last.
+                let is_alone =
+                    node.consensus().sessions().borrow().values().all(|it| it.node == node.id());
+                let must_keep = !is_relieved && (is_alone || has_light_nodes(node));
                 let failure = self.close_journal(node, must_keep).await.err().filter(|_| must_keep);
                 return node
                     .fleet()

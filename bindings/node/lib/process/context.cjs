@@ -90,7 +90,7 @@ function project() {
     // The working directory was deleted.
     return {};
   }
-  for (let folder = folders[0]; folder !== dirname(folder); ) folders.push((folder = dirname(folder)));
+  for (let folder = folders[0]; folder !== dirname(folder);) folders.push((folder = dirname(folder)));
   const packages = folders.filter((folder) => existsSync(join(folder, "package.json")));
   const folder = packages.slice(0, 2).find(packageName) ?? packages[0] ?? folders[0];
   return { name: packageName(folder), folder };
