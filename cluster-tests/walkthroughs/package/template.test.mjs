@@ -32,7 +32,9 @@ test("the manual's set-up", async (t) => {
   writeFileSync("src/app.config.ts", CONFIG);
   const [one, two] = [await serve(start, "npm start"), await serve(start, "npm start")];
   process.env.QUORATE_RENDEZVOUS = meeting;
-  const driver = new ClusterDriver(new ClusterPresence({ cluster: "my-game" }));
+  const driver = new ClusterDriver(
+    new ClusterPresence({ cluster: "my-game", project: require("./package.json").name }),
+  );
   const listed = async ({ port }) =>
     (await driver.query({ publicAddress: `localhost:${port}` })).map(({ roomId }) => roomId);
   const rooms = [];

@@ -9,8 +9,11 @@ import { terminals } from "./terminal.mjs";
 
 const COUNTER = `import { ClusterPresence } from "quorate"; new ClusterPresence().incr("n").then((n) => console.log("counted " + n));`;
 
+/** Matches all the output of a run: the node's start line, and the count. */
+const counted = (count) => new RegExp(`^.* quorate::start: .*\ncounted ${count}\n$`);
+
 async function countsTwice(run, command, cwd) {
-  assert.deepEqual([await run(command, cwd), await run(command, cwd)], ["counted 1\n", "counted 2\n"]);
+  for (const count of [1, 2]) assert.match(await run(command, cwd), counted(count));
 }
 
 for (const [install, runtime] of [
@@ -76,8 +79,8 @@ for (const [runner, ending] of [
     // Bun runs all files with one global object.
     for (const name of folder === "bun" ? ["a"] : ["a", "b"])
       writeFileSync(join(folder, `${name}.test.${ending}`), text);
-    assert.equal(await run("node counter.mjs"), "counted 1\n");
+    assert.match(await run("node counter.mjs"), counted(1));
     await run(`${runner} ./${folder}/`);
-    assert.equal(await run("node counter.mjs"), "counted 2\n");
+    assert.match(await run("node counter.mjs"), counted(2));
   });
 }
