@@ -298,6 +298,7 @@ impl LeaveHook for Registration {
                     node.consensus().sessions().borrow().values().all(|it| it.node == node.id());
                 let must_keep = !is_relieved && (is_alone || has_light_nodes(node));
                 let failure = self.close_journal(node, must_keep).await.err().filter(|_| must_keep);
+                failure.iter().for_each(|text| tracing::error!("{text}"));
                 return node
                     .fleet()
                     .set_unsaved(failure.or(node.unsaved()).filter(|_| !is_relieved));

@@ -60,7 +60,7 @@ pub struct Report {
     #[serde(default)]
     pub(crate) is_journal_behind: bool,
     /// Whether the node's cluster began empty less than [`NEW_CLUSTER_AGE`] ago, and so has less
-    /// to lose than an earlier cluster that turns up.
+    /// to lose than an earlier cluster whose journals turn up.
     #[serde(default)]
     pub(crate) is_new: bool,
     /// Always set. Release 0.8.0 lets no pinned cluster yield to a node that omits it.
@@ -119,7 +119,9 @@ impl Machine {
             fork: history.forks.last().copied(),
             history: Some(history.clone()),
             may_bootstrap: self.discovery.may_bootstrap,
-            is_new: began_empty && u128::from(age) < NEW_CLUSTER_AGE.as_millis(),
+            is_new: began_empty
+                && self.discovery.keeps_journals
+                && u128::from(age) < NEW_CLUSTER_AGE.as_millis(),
             knows_new_clusters: true,
             arrivals: if facts.has_leader() {
                 Vec::new()

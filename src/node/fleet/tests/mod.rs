@@ -264,8 +264,6 @@ async fn established_clusters_with_data_folders_stay_apart_and_say_so() {
     world.cut(&[1], &[2]);
     let all = [world.fleet(&[1]).await, world.fleet(&[2]).await].concat();
     all.iter().for_each(|node| node.consensus().establish());
-    // A cluster that has only just begun would yield.
-    tokio::time::advance(Duration::from_mins(11)).await;
     world.network.heal();
     wait_until("both report it", || all.iter().all(|node| has_problem(node, "Neither yields")))
         .await;
