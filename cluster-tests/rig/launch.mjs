@@ -90,7 +90,12 @@ export class Program {
     const stdio = [hasInput ? "pipe" : "ignore", "pipe", "pipe", ...(hasChannel ? ["ipc"] : [])];
     // Programs that share a temporary folder are on one machine. None may keep a state in the user's home.
     const XDG_STATE_HOME = env?.TMPDIR ?? folder();
-    this.child = spawn(program, words, { cwd, env: { ...inherited, XDG_STATE_HOME, ...env }, stdio, detached: isGroup });
+    this.child = spawn(program, words, {
+      cwd,
+      env: { ...inherited, XDG_STATE_HOME, ...env },
+      stdio,
+      detached: isGroup,
+    });
     this.pid = this.child.pid;
     this.name = command.join(" ");
     this.#isGroup = isGroup;
