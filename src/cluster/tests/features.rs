@@ -153,7 +153,7 @@ async fn a_new_command_raises_the_level_and_an_old_node_is_then_told_why_it_cann
     join(&late, follower).await;
     let reason = late.transport.refusal().unwrap();
     assert!(
-        ["node-9 is too old", "0.2.0", "level 5"].iter().all(|it| reason.contains(it)),
+        ["node-9 is too old", "0.2.0", "level 6"].iter().all(|it| reason.contains(it)),
         "{reason}"
     );
 }

@@ -22,8 +22,10 @@ impl Level {
     pub const V0_4: Self = Self(4);
     /// The features of release 0.5.0.
     pub const V0_5: Self = Self(5);
+    /// The features of release 0.9.0.
+    pub const V0_9: Self = Self(6);
     /// The highest level that this release supports.
-    pub const NEWEST: Self = Self::V0_5;
+    pub const NEWEST: Self = Self::V0_9;
 
     /// Creates a level from its number, which may belong to a later release.
     #[must_use]
@@ -45,6 +47,7 @@ impl Level {
             Self::V0_3 => Some("0.3.0"),
             Self::V0_4 => Some("0.4.0"),
             Self::V0_5 => Some("0.5.0"),
+            Self::V0_9 => Some("0.9.0"),
             _ => None,
         }
     }

@@ -26,11 +26,11 @@ use super::edits::{Item, Stamp, Tombstone};
 use crate::command::entry::Attachment;
 use crate::command::{ClaimCommand, Error, Level, Reply};
 
-/// Saved state is discarded after this many consecutive owners have failed with it.
+/// A claim is reported as *given up* after this many consecutive owners have failed with its state.
 pub const FAILURES_MAX: u8 = 5;
 /// An owner counts as failed if its session ends this soon after a takeover, without a save. Until
-/// its first save it is *on probation*. Counting failures keeps a bad saved state from crashing one
-/// process after another forever.
+/// its first save it is *on probation*. Counting failures lets the next owner avoid a saved state
+/// that crashes one process after another.
 const PROBATION: Duration = Duration::from_secs(60);
 /// Keeps epochs exact in JavaScript until the year 2255.
 const EPOCHS_PER_MILLISECOND: u64 = 1000;
@@ -364,15 +364,17 @@ impl Keyspace {
         let before =
             before.filter(|it| matches!(it.ownership, Ownership::Vacant { until } if until > now));
         let last_owner = before.as_ref().map(|it| Reply::Integer(it.node.as_u64().cast_signed()));
-        let is_discarded = before.as_ref().is_some_and(|it| it.attempts >= FAILURES_MAX);
-        let before = before.filter(|_| !is_discarded);
+        let is_given_up = before.as_ref().is_some_and(|it| it.attempts >= FAILURES_MAX);
+        // The logs of lower levels were written by releases that discarded the state.
+        let before = before.filter(|_| !is_given_up || self.level >= Level::V0_9);
         let stamp = before.as_ref().map_or(Stamp::new(self.revision), |it| it.stamp);
-        let (attempts, saved) = before.map_or((0, None), |it| (it.attempts + 1, it.saved));
+        let (attempts, saved) =
+            before.map_or((0, None), |it| (it.attempts.saturating_add(1), it.saved));
         let epoch = claims.epochs.next(clocks);
         let reply = vec![
             Reply::Integer(epoch.cast_signed()),
             saved.clone().map_or(Reply::Nil, Reply::Bulk),
-            Reply::Integer(is_discarded.into()),
+            Reply::Integer(is_given_up.into()),
             last_owner.unwrap_or(Reply::Nil),
         ];
         let ownership = Ownership::Owned { session, since: now };

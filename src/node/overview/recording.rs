@@ -202,10 +202,10 @@ impl Recorder {
         });
     }
 
-    pub(in crate::node) fn record_discarded_state(&self, name: &[u8]) {
+    pub(in crate::node) fn record_given_up(&self, name: &[u8]) {
         let name = truncated_name(name);
         let text = format!(
-            "the saved state of {name} is given up: {FAILURES_MAX} owners in a row ended soon after they got it"
+            "the claim {name} is given up: {FAILURES_MAX} owners in a row ended soon after they got its saved state"
         );
         tracing::warn!("{text}");
         self.record_trouble(&format!("given up {name}"), text);

@@ -104,7 +104,7 @@ async fn epochs_grow_over_a_recovery_that_loses_claims() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn saved_state_is_discarded_only_after_repeated_crashes() {
+async fn a_claim_is_given_up_only_after_repeated_crashes() {
     for crashes in [false, true] {
         let network = MemoryNetwork::new(1);
         let first = super::node(&network, 1, &[], 1).await;
@@ -118,7 +118,8 @@ async fn saved_state_is_discarded_only_after_repeated_crashes() {
             owner.leave().await;
             assert!(claim.is_lost());
         }
-        assert_eq!(acquire(&first, b"auction").await.saved().is_none(), crashes);
+        let claim = acquire(&first, b"auction").await;
+        assert_eq!((claim.is_given_up(), claim.saved()), (crashes, Some(&"120".into())));
         first.leave().await;
     }
 }

@@ -16,8 +16,8 @@ pub use super::delta::Delta;
 pub enum ClaimCommand {
     /// Acquires a name that has no owner.
     ///
-    /// Reply: nil if the name is owned, otherwise `[epoch, state, discarded, last owner's node]`.
-    /// `discarded` is 1 if a saved state was discarded. The state and the node may be nil.
+    /// Reply: nil if the name is owned, otherwise `[epoch, state, given up, last owner's node]`.
+    /// `given up` is 1 if the last owners have all failed. The state and the node may be nil.
     Take {
         /// The name.
         name: Bytes,

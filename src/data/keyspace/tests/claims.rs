@@ -156,7 +156,7 @@ fn saved_state_outlives_its_owner_until_it_expires() {
 }
 
 #[test]
-fn saved_state_is_discarded_when_its_owners_keep_dying() {
+fn a_claim_whose_owners_keep_dying_is_given_up_and_keeps_its_state() {
     let mut log = Log::new();
     let kept = (Reply::Bulk("s".into()), false);
     log.leave_state();
@@ -166,8 +166,22 @@ fn saved_state_is_discarded_when_its_owners_keep_dying() {
     for _ in 0..FAILURES_MAX {
         assert_eq!(log.take_and_die(Duration::from_secs(1)), kept);
     }
+    for _ in 0..=u8::MAX {
+        assert_eq!(log.take_and_die(Duration::ZERO), (kept.0.clone(), true));
+    }
+    assert_eq!(log.take_and_die(Duration::from_secs(60)), (kept.0.clone(), true));
+    assert_eq!(log.take_and_die(Duration::ZERO), kept);
+}
+
+#[test]
+fn a_log_below_level_6_still_discards_the_state_of_a_claim_that_is_given_up() {
+    let mut log = Log::new();
+    log.keyspace.level = Level::V0_5;
+    log.leave_state();
+    for _ in 0..FAILURES_MAX {
+        log.take_and_die(Duration::ZERO);
+    }
     assert_eq!(log.take_and_die(Duration::ZERO), (Reply::Nil, true));
-    assert_eq!(log.take_and_die(Duration::ZERO), (Reply::Nil, false));
 }
 
 #[test]

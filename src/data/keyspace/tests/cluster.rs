@@ -131,5 +131,5 @@ fn a_snapshot_of_a_later_level_is_refused_with_both_levels() {
     // Items that this release does not know.
     chunk[8..].fill(200);
     let error = Restore::new(Limits::default()).feed(&chunk).unwrap_err().to_string();
-    assert!(error.contains("feature level 6") && error.contains("up to 5"), "{error}");
+    assert!(error.contains("feature level 7") && error.contains("up to 6"), "{error}");
 }
