@@ -235,13 +235,14 @@ export interface NodeOptions {
  * |---|---|
  * | `TRYAGAIN`, `CLUSTERDOWN` | The call had no effect, so it is safe to retry. See `Node.bound` for one exception. |
  * | `UNKNOWN` | The call may have taken effect. A retry could apply it twice. |
+ * | `MISCONF` | Only one machine would have the write, and its store is down. The call had no effect. |
  * | `STOPPED` | This node has left its cluster. A call that was still pending may have taken effect. |
  * | `CONFIG` | An option is invalid. |
  * | `START` | The node could not start. |
  * | `TOOLARGE`, `FULL` | A limit was exceeded. The message names it. |
  * | `NORESPONDERS`, `GONE`, `DECLINED`, `TIMEOUT`, `BUSY` | A request has failed. See `Node.request`. |
  * | `LOST` | The claim no longer owns its name. |
- * | `NOTSTORED` | The writes are in effect, but have not reached the store. See `Node.durable`. |
+ * | `NOTSTORED` | The writes are in effect, but have not reached the store, or there is none. See `Node.durable`. |
  * | `REFUSED`, `UNREACHABLE`, `ECONNRESET`, `EPIPE` | A byte stream could not be opened, or has broken. |
  *
  * Any other code is the first word of the error that Redis would return, such as `WRONGTYPE`, `ERR`, or `OOM` when the
@@ -539,11 +540,11 @@ export interface Claim {
   /** The state that was saved last before this claim began, or `null` if there is none. */
   readonly saved: Buffer | null;
   /**
-   * Whether the saved state was dropped because it seems to crash its owners.
+   * Whether the saved state seems to crash its owners: five in a row have each crashed within a minute and without
+   * saving. Leaving the cluster within a minute of an uncaught exception counts as a crash.
    *
-   * A bad state must not crash one process after another forever. So the cluster drops it if five owners in a row each
-   * crash within a minute and without saving. Leaving the cluster within a minute of an uncaught exception counts as a
-   * crash.
+   * `saved` still has the state, because they may have crashed for another reason. If it can crash your program, do not
+   * load it, and replace it with `save` or delete it with `finish`.
    */
   readonly givenUp: boolean;
   /**
@@ -557,6 +558,7 @@ export interface Claim {
    * Replaces the saved state. If a save is still queued when you make the next, only the later state is written, and
    * both calls resolve together.
    *
+   * On one machine with a store, it waits for an upload, as `release` and `finish` do.
    * With `durable`, the call also waits as `Node.durable` does, and can fail in the same ways. Later calls of the claim
    * wait behind it.
    *
@@ -864,11 +866,12 @@ export declare class Node implements Commands {
    * the write, because it does not report writes that a recovery has lost before the call.
    *
    * If no machine has a majority of the votes, the writes are on several machines already, so it resolves at once.
-   * Otherwise it waits for an upload to the store. Without a store it always resolves at once, even if only one machine
-   * has the writes. The wait ends within 12 s, and can fail with these codes:
+   * Otherwise it waits for an upload to the store. Permanent writes do that by themselves, unless `store_loss` is set.
+   * The wait ends within 12 s, and can fail with these codes:
    *
    * - `NOTSTORED`: an upload has taken 5 s. Further calls fail at once until the store has caught up. The writes are in
-   *   effect, so do not repeat them. Call `durable` again after a pause, or accept the risk.
+   *   effect, so do not repeat them. Call `durable` again after a pause, or accept the risk. On one machine without a
+   *   store, as in most tests, every call fails in this way.
    * - `UNKNOWN`: the node has no leader, or other nodes have taken over in the meantime. The writes may be undone, so
    *   check them or write them again.
    */

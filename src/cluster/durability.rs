@@ -9,14 +9,10 @@
 //! that loses nothing, the node asks again. After an acquisition of the store's lease or
 //! `quorate recover`, the wait fails.
 //!
-//! A leader or gateway of an earlier release declines the request. The node then reads the store's
-//! head until a regular upload has arrived. A light node that lacks the store's setting cannot do
-//! that, and waits only for the commit.
-//!
-//! A request fails if the store takes more than 5 s. The save of a room goes on waiting after that,
-//! for up to two minutes, until the leader reports that the store has it or that the store fails.
+//! A request fails if the store takes more than 5 s. Callers that can wait longer go on until the
+//! leader reports that the store has their writes, or that it fails.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -32,8 +28,8 @@ use super::store::upload_on_demand::STORE_TIMEOUT;
 
 /// Long enough for the request that is under way, and for the caller's own.
 const WAIT_MAX: Duration = STORE_TIMEOUT.saturating_mul(2).saturating_add(timeouts::CALL_TIMEOUT);
-/// An upload that neither ends nor fails in this time counts as an outage.
-const UPLOAD_MAX: Duration = Duration::from_secs(120);
+/// How long the reply to a write waits for a store that is slow, but does not fail.
+const SLOW_WRITE_MAX: Duration = timeouts::TRANSFER_TIMEOUT;
 const UPLOAD_CHECK_INTERVAL: Duration = timeouts::RETRY_INTERVAL;
 /// With a store, a recovery that may lose writes skips at least this many epochs.
 const LOSSY_EPOCHS_MIN: u64 = 10;
@@ -50,6 +46,11 @@ pub enum DurableError {
     /// The node has no leader, or other nodes have taken over. Check the writes, or repeat them.
     #[error("UNKNOWN this node has lost its leader; its last writes may have been undone")]
     Unconfirmed,
+    /// One machine has most of the votes, and there is no store. Add a store, or machines.
+    #[error(
+        "NOTSTORED the writes are in effect, but would not survive the loss of a machine: one has most of the votes, and there is no store"
+    )]
+    NoStore,
 }
 
 /// The requests that this node makes for its callers.
@@ -61,8 +62,6 @@ pub(super) struct DurableRequests {
     /// When an answer last depended on the store.
     uploaded_at: Mutex<Option<Instant>>,
     warned_at: Mutex<Option<Instant>>,
-    /// Whether an upload has exceeded [`UPLOAD_MAX`], and none has been confirmed since.
-    is_stalled: AtomicBool,
 }
 
 /// Returns `true` if `later` has every write that `earlier` has acknowledged.
@@ -88,23 +87,66 @@ impl Consensus {
                 && uploaded_at.is_some_and(|at| at.elapsed() < timeouts::TRANSFER_TIMEOUT)
     }
 
+    /// Returns `false` if no reply to a write waits for the store. This is cheap.
+    pub fn may_await_store(&self) -> bool {
+        self.shared.store.may_delay_replies()
+    }
+
+    /// Returns `true` if the reply to a permanent write must wait for an upload now.
+    pub fn must_await_store(&self) -> bool {
+        self.may_await_store() && self.shared.store.is_in_use() && self.needs_upload()
+    }
+
+    /// Returns why the store cannot take a permanent write that would have to wait for it.
+    pub fn store_outage(&self) -> Option<String> {
+        self.shared.store.outage().filter(|_| self.must_await_store())
+    }
+
+    /// Waits until a permanent write that was submitted in the formation `since` may be acknowledged.
+    /// A store that fails has the timeout of a request to recover.
+    pub fn await_store(&self, since: FormationId) -> BoxFuture<'_, Result<(), DurableError>> {
+        let since = if since.is_some() { since } else { self.serving_formation() };
+        let deadline = self.deadline();
+        let wait = async move {
+            while self.must_await_store() {
+                match self.await_slow_upload(since).await {
+                    Err(DurableError::NotStored(_)) if Instant::now() < deadline => {
+                        sleep(UPLOAD_CHECK_INTERVAL).await;
+                    }
+                    outcome => return outcome,
+                }
+            }
+            Ok(())
+        };
+        let overdue = |_| Err(DurableError::NotStored("an upload takes too long".to_owned()));
+        timeout(SLOW_WRITE_MAX, wait).map(move |it| it.unwrap_or_else(overdue)).boxed()
+    }
+
     /// Waits until all that was committed, from the formation `since` on, is on two machines or in
     /// the store.
     pub async fn await_durable(&self, since: FormationId) -> Result<(), DurableError> {
+        match self.await_upload(since).await {
+            Err(DurableError::NoStore) if self.shared.store.has_spread_votes() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Like [`Self::await_durable`], but always fails without a store.
+    async fn await_upload(&self, since: FormationId) -> Result<(), DurableError> {
         let store = &self.shared.store;
         let wait = async {
             loop {
                 // Only its gateway can tell a light node without the setting that there is no store.
                 if store.address().is_none() && !self.is_light() {
-                    return Ok(());
+                    return Err(DurableError::NoStore);
                 }
                 let (formation, answer) = self.share_request().await;
                 let is_kept = keeps_writes(formation, since);
                 match answer {
-                    Durability::NoLeader | Durability::Unsupported => {
-                        sleep(timeouts::STEP_INTERVAL).await;
+                    Durability::NoLeader => sleep(timeouts::STEP_INTERVAL).await,
+                    Durability::NoStore if is_kept || store.address().is_none() => {
+                        return Err(DurableError::NoStore);
                     }
-                    Durability::NoStore if is_kept || store.address().is_none() => return Ok(()),
                     Durability::Committed | Durability::Stored if is_kept => return Ok(()),
                     Durability::NotStored(why) if is_kept => {
                         return Err(DurableError::NotStored(why));
@@ -121,12 +163,12 @@ impl Consensus {
         timeout(WAIT_MAX, wait.boxed()).await.unwrap_or(Err(DurableError::Unconfirmed))
     }
 
-    /// Like [`Self::await_durable`], but keeps waiting for a store that is only slow.
+    /// Like [`Self::await_durable`], but keeps waiting for a store that is only slow. Without a
+    /// store, it succeeds even on one machine, whose journals are then all that can keep a write.
     pub fn await_slow_upload(&self, since: FormationId) -> BoxFuture<'_, Result<(), DurableError>> {
         Box::pin(async move {
-            let deadline = Instant::now() + UPLOAD_MAX;
             loop {
-                if let Some(outcome) = self.await_slow_upload_once(since, deadline).await {
+                if let Some(outcome) = self.await_slow_upload_once(since).await {
                     return outcome;
                 }
             }
@@ -134,13 +176,8 @@ impl Consensus {
     }
 
     /// Returns `None` if the formation changes meanwhile, because its indexes then mean nothing.
-    async fn await_slow_upload_once(
-        &self,
-        since: FormationId,
-        deadline: Instant,
-    ) -> Option<Result<(), DurableError>> {
+    async fn await_slow_upload_once(&self, since: FormationId) -> Option<Result<(), DurableError>> {
         let store = &self.shared.store;
-        let is_stalled = &self.durable_requests.is_stalled;
         let formation = self.serving_formation();
         // Each new request would also ask for later writes, which a slow store never has.
         let mut target = None;
@@ -152,27 +189,24 @@ impl Consensus {
         };
         let outcome = tokio::select! {
             biased;
-            outcome = self.await_durable(since) => outcome,
+            outcome = self.await_upload(since) => outcome,
             never = find_target => never,
         };
-        let Err(DurableError::NotStored(why)) = &outcome else { return Some(outcome) };
+        let why = match &outcome {
+            Err(DurableError::NotStored(why)) => why,
+            Err(DurableError::Unconfirmed) => return Some(outcome),
+            Ok(()) | Err(DurableError::NoStore) => return Some(Ok(())),
+        };
         if target.is_none() {
             target = self.committed_index().await;
         }
         let Some(index) = target else { return Some(outcome) };
         while self.serving_formation() == formation {
-            let is_slow = || {
-                !store.is_failing()
-                    && !store.is_old_failure(why)
-                    && !is_stalled.load(Ordering::Relaxed)
-            };
+            let is_slow = || !store.is_failing() && !store.is_old_failure(why);
             match store.has_stored((formation, index)).await {
                 Ok(true) => return Some(Ok(())),
                 Ok(false) if is_slow() => sleep(UPLOAD_CHECK_INTERVAL).await,
                 Ok(false) | Err(_) => return Some(outcome),
-            }
-            if Instant::now() > deadline && !is_stalled.swap(true, Ordering::Relaxed) {
-                tracing::error!("an upload has taken {UPLOAD_MAX:?}; rooms play on without it");
             }
         }
         None
@@ -202,9 +236,6 @@ impl Consensus {
         let number = requests.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let formation = self.serving_formation();
         let mut answer = self.shared.store.secure(formation, true).boxed().await;
-        if answer == Durability::Unsupported {
-            answer = self.await_regular_upload(formation).boxed().await;
-        }
         if !formation.is_some() || formation != self.serving_formation() {
             answer = Durability::NoLeader;
         }
@@ -217,39 +248,13 @@ impl Consensus {
         let requests = &self.durable_requests;
         let uses_store = matches!(answer, Durability::Stored | Durability::NotStored(_));
         *requests.uploaded_at.lock() = uses_store.then(Instant::now);
-        requests.is_stalled.fetch_and(*answer != Durability::Stored, Ordering::Relaxed);
         let mut warned_at = requests.warned_at.lock();
         if let Durability::NotStored(why) = answer
             && warned_at.is_none_or(|at| at.elapsed() >= timeouts::WARNING_INTERVAL)
         {
             *warned_at = Some(Instant::now());
-            tracing::warn!(%why, "saves do not reach the store, so the loss of a machine can undo them");
+            tracing::warn!(%why, "writes and saves are not confirmed, because they do not reach the store");
         }
-    }
-
-    /// Reads the head until it has all that is committed, for a leader or a gateway of a release that
-    /// does not upload on demand.
-    async fn await_regular_upload(&self, formation: FormationId) -> Durability {
-        let store = &self.shared.store;
-        if store.address().is_none() {
-            return Durability::NoStore;
-        }
-        if store.failure_kind().is_some() && store.is_copy_old() {
-            return store.overdue();
-        }
-        let Some(index) = self.committed_index().await else { return Durability::NoLeader };
-        let target = (formation, index);
-        let stored = async {
-            while self.serving_formation() == formation {
-                match store.has_stored(target).await {
-                    Ok(true) => return Durability::Stored,
-                    Ok(false) => sleep(timeouts::RETRY_INTERVAL).await,
-                    Err(error) => return Durability::NotStored(error.to_string()),
-                }
-            }
-            Durability::NoLeader
-        };
-        timeout(STORE_TIMEOUT, stored).await.unwrap_or_else(|_| store.overdue())
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_data::command::entry::Binding;
+use quorate_data::command::glob::Glob;
 use quorate_data::command::{Command, Request, ScriptCommand, made};
 use serde::{Deserialize, Serialize};
 
@@ -93,6 +94,11 @@ impl Patterns {
             return None;
         }
         made::matching(command, self.0.iter().map(|(pattern, to)| (&**pattern, *to)))
+    }
+
+    /// Returns `true` if a pattern matches `key`.
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|(pattern, _)| Glob::of_names(pattern).matches(key))
     }
 
     /// Binds to the node each unbound operation that matches a pattern.

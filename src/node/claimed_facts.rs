@@ -56,7 +56,7 @@ where
     loop {
         let facts = own.borrow_and_update().clone();
         let name = [prefix, &codec::encode(&(node.id(), &facts))].concat();
-        match node.claim_keeping(&name, Claim::KEEP).await {
+        match node.take_claim(&name, Claim::KEEP, true).await {
             Ok(Some(claim)) => {
                 // This releases the claim that had the earlier facts.
                 let lost = held.insert(claim).lost();

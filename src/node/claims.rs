@@ -72,7 +72,7 @@ pub enum ClaimError {
 ///   towards `cluster.state_max`.
 /// - Names that begin with `\0quorate:`, where `\0` is a zero byte, are reserved for quorate.
 /// - A saved state stays until an owner deletes it. `Node::claim_keeping` lets it expire.
-/// - A saved state that crashes one owner after another is discarded; see `Claim::is_given_up`.
+/// - On one machine with a store, a call that changes the saved state waits for its upload.
 #[derive(Debug)]
 pub struct Claim {
     node: Node,
@@ -80,6 +80,8 @@ pub struct Claim {
     epoch: u64,
     saved: Option<Bytes>,
     is_given_up: bool,
+    /// Whether a change of the saved state waits for the store, like any permanent write.
+    is_permanent: bool,
     /// The sender is dropped when the claim ends.
     lost_rx: watch::Receiver<()>,
     base: Mutex<Base>,
@@ -107,7 +109,7 @@ pub struct ClaimOwner {
 }
 
 impl Claim {
-    /// How long a saved room outlives its last owner. See [`Node::claim_keeping`].
+    /// A time for saves that are of no use for long. See [`Node::claim_keeping`].
     pub const KEEP: Duration = Duration::from_secs(60 * 60);
     /// The time of [`Node::claim`], whose saved state stays until an owner deletes it.
     pub const KEEP_FOR_EVER: Duration = Duration::from_hours(1_000 * 365 * 24);
@@ -148,12 +150,11 @@ impl Claim {
         self.saved.as_ref()
     }
 
-    /// Returns `true` if the cluster has discarded the saved state, because it may have crashed the
-    /// previous owners.
+    /// Returns `true` if the saved state may have crashed the previous owners: five in a row have
+    /// died within a minute of claiming the name, and without saving.
     ///
-    /// A bad saved state must not crash one process after another forever. So if five owners in a
-    /// row each die within a minute of claiming the name, and without saving, the next claim starts
-    /// without a state.
+    /// The state is still there, because they may have died for another reason. If it can crash
+    /// your program, do not load it, and replace it by a save or delete it with [`Claim::finish`].
     #[must_use]
     pub const fn is_given_up(&self) -> bool {
         self.is_given_up
@@ -278,6 +279,16 @@ impl Claim {
     /// Returns `false` if `command` had no effect because its delta does not fit the saved state.
     async fn submit(&self, command: ClaimCommand) -> Result<bool, ClaimError> {
         let ends_claim = command.ends_claim();
+        let awaits_store = self.is_permanent
+            && !matches!(command, ClaimCommand::Release { state: None, .. })
+            && self.node.may_await_store();
+        if awaits_store
+            && !self.is_lost()
+            && let Some(refusal) = self.node.store_refusal()
+        {
+            return Err(ClaimError::Refused(refusal));
+        }
+        let since = self.node.serving_formation();
         let reply = if self.is_lost() { None } else { Some(submit(&self.node, command).await?) };
         if reply == Some(Reply::Nil) {
             return Ok(false);
@@ -285,6 +296,9 @@ impl Claim {
         let is_done = reply == Some(Reply::Integer(1));
         if ends_claim || !is_done {
             self.node.0.local_claims.end(&self.name, self.epoch);
+        }
+        if is_done && awaits_store {
+            self.node.await_store(since).await?;
         }
         let name = || String::from_utf8_lossy(&self.name).into_owned();
         is_done.then_some(true).ok_or_else(|| ClaimError::Lost { name: name(), epoch: self.epoch })
@@ -310,7 +324,7 @@ impl Node {
     /// # Cancel safety
     /// This method is cancel safe: a name acquired by a cancelled call is released.
     pub async fn claim(&self, name: &[u8]) -> Result<Option<Claim>, ClaimError> {
-        self.take_claim(name, Claim::KEEP_FOR_EVER, true).await
+        self.claim_keeping(name, Claim::KEEP_FOR_EVER).await
     }
 
     /// Like [`Node::claim`], but `keep` sets how long the saved state outlives its last owner.
@@ -325,11 +339,18 @@ impl Node {
         name: &[u8],
         keep: Duration,
     ) -> Result<Option<Claim>, ClaimError> {
-        self.take_claim(name, keep, true).await
+        let mut claim = self.take_claim(name, keep, true).await?;
+        claim.iter_mut().for_each(|claim| claim.is_permanent = true);
+        Ok(claim)
     }
 
-    /// Claims a name. The status page shows the change of owner only if `is_move` is set.
-    pub(crate) async fn take_claim(
+    /// Claims a name for quorate's own use, as for a room. Its saves do not wait for the store. The
+    /// status page shows the change of owner only if `is_move` is set.
+    ///
+    /// # Errors
+    /// See [`Node::claim`].
+    #[doc(hidden)]
+    pub async fn take_claim(
         &self,
         name: &[u8],
         keep: Duration,
@@ -364,7 +385,7 @@ impl Node {
             return Err(Error::TryAgain.into());
         }
         if is_given_up {
-            self.0.recorder.record_discarded_state(&name);
+            self.0.recorder.record_given_up(&name);
         } else if let Reply::Integer(former) = former
             && is_move
             && !is_marker(&name)
@@ -373,7 +394,17 @@ impl Node {
         }
         let lost_rx = pending.granted(epoch);
         let base = Mutex::new(Base { state: saved.clone(), saves: 0 });
-        Ok(Some(Claim { node: self.clone(), name, epoch, saved, is_given_up, lost_rx, base }))
+        let node = self.clone();
+        Ok(Some(Claim {
+            node,
+            name,
+            epoch,
+            saved,
+            is_given_up,
+            is_permanent: false,
+            lost_rx,
+            base,
+        }))
     }
 
     /// Returns the owner of a name, using one linearizable read.

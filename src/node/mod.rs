@@ -39,6 +39,7 @@
 // | `QUORATE_URL` | its text: `src/node/config/url.rs`; address, port and files: `src/node/rendezvous/fleet.rs`; bootstrap: `src/node/fleet/bootstrap.rs` |
 // | a hosting platform | its variables: `src/node/config/platform.rs`; its DNS: `src/node/fleet/dns_history.rs`; a hand-over through the store: `src/cluster/store/hand_over.rs` |
 // | the tasks of a node, and what their failure does | `src/node/tasks.rs`, `src/cluster/tasks.rs`, `src/base/task/owner.rs` |
+// | which replies wait for the store | `src/node/permanent.rs` |
 // | a process that drains | `src/node/drain.rs`; signals in Node.js: `bindings/node/lib/process/shutdown.cjs` |
 // | a second secret in the URL | `src/node/rendezvous/secrets.rs` |
 // | how is a key bound | patterns: `src/node/bind.rs`; a connection: `src/server/resp/binding.rs`; the effect: `src/data/keyspace/bound/mod.rs` |
@@ -87,6 +88,7 @@ pub(crate) mod operator;
 #[doc(hidden)]
 pub mod overview;
 mod peer_links;
+mod permanent;
 mod port_auth;
 mod ports;
 pub(crate) mod queries;

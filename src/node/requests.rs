@@ -67,7 +67,8 @@ impl Node {
     ///
     /// Reads are linearizable and see earlier writes. Use [`Node::wait`] for [blocking
     /// commands](Command::is_blocking). Leading reads share one read index; the requests from the
-    /// first write to the last share log entries of up to 1 MiB.
+    /// first write to the last share log entries of up to 1 MiB. On one machine with a store, a
+    /// permanent write waits for its upload.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -90,7 +91,21 @@ impl Node {
         self.execute_bound_by(None, requests, deadline).await
     }
 
-    /// Like [`Node::execute_by`], but all requests go through the log, and have their place in the
+    /// Like [`Node::execute_by`], but leaves the wait for the store to the caller.
+    ///
+    /// # Cancel safety
+    /// The requests may still take effect.
+    #[doc(hidden)]
+    pub async fn commit_by(
+        &self,
+        mut requests: Vec<Request>,
+        deadline: Instant,
+    ) -> Vec<Result<Reply, Error>> {
+        self.0.patterns.bind_to_node(&mut requests);
+        self.commit_bound_by(None, requests, deadline).await
+    }
+
+    /// Like [`Node::commit_by`], but all requests go through the log, and have their place in the
     /// order of this node's writes on return. So a caller may start further ones before these end.
     ///
     /// Returns `None`, without any effect, if the requests need more than one plain log entry.
@@ -155,6 +170,48 @@ impl Node {
     }
 
     async fn execute_bound_by(
+        &self,
+        caller: Option<&Caller>,
+        requests: Vec<Request>,
+        deadline: Instant,
+    ) -> Vec<Result<Reply, Error>> {
+        if self.may_await_store() {
+            return self.execute_with_store(caller, requests, deadline).boxed().await;
+        }
+        self.commit_bound_by(caller, requests, deadline).await
+    }
+
+    async fn execute_with_store(
+        &self,
+        caller: Option<&Caller>,
+        requests: Vec<Request>,
+        deadline: Instant,
+    ) -> Vec<Result<Reply, Error>> {
+        let are_permanent: Vec<_> = requests.iter().map(|it| self.is_permanent(it, b"")).collect();
+        let has_permanent = are_permanent.contains(&true);
+        if has_permanent && let Some(refusal) = self.store_refusal() {
+            let others = requests.into_iter().zip(&are_permanent).filter(|(_, it)| !**it);
+            let others = others.map(|(request, _)| request).collect();
+            let mut others = self.commit_bound_by(caller, others, deadline).await.into_iter();
+            let reply = |is_permanent| match is_permanent {
+                true => Ok(refusal.clone().into()),
+                false => others.next().unwrap_or(Err(Error::Stopped)),
+            };
+            return are_permanent.into_iter().map(reply).collect();
+        }
+        let since = self.serving_formation();
+        let mut replies = self.commit_bound_by(caller, requests, deadline).await;
+        let all = replies.iter_mut().zip(are_permanent);
+        let waiting: Vec<_> = all.filter(|(reply, it)| *it && is_success(reply)).collect();
+        if !waiting.is_empty()
+            && let Err(error) = self.await_store(since).await
+        {
+            waiting.into_iter().for_each(|(reply, _)| *reply = Err(error.clone()));
+        }
+        replies
+    }
+
+    async fn commit_bound_by(
         &self,
         caller: Option<&Caller>,
         requests: Vec<Request>,
@@ -251,6 +308,7 @@ impl Node {
                 None,
             ));
         }
+        let since = self.serving_formation();
         let (interrupt_tx, interrupt_rx) = oneshot::channel();
         let consensus = self.consensus().clone();
         // Spawn, so that the replicated wait is ended even if the caller drops this future.
@@ -265,11 +323,14 @@ impl Node {
                 task.await
             }
         };
-        match outcome {
-            Ok(reply) => reply.map_err(|error| self.quorum().client_error(error)),
-            // The task stopped with the node, so the wait may or may not have been served.
-            Err(_) => Err(Error::Unknown),
+        // If the task has stopped with the node, the wait may or may not have been served.
+        let outcome = outcome.map_err(|_| Error::Unknown)?;
+        let (reply, receipt) = outcome.map_err(|error| self.quorum().client_error(error))?;
+        // A pop does not wait: until its receipt is stored, a crash puts the element back anyway.
+        if receipt.is_none() && !matches!(reply, Reply::Nil | Reply::NilArray | Reply::Error(_)) {
+            self.await_store(since).await?;
         }
+        Ok((reply, receipt))
     }
 
     /// Streams a backup that contains every write acknowledged before this call.
@@ -344,13 +405,12 @@ impl Node {
     /// Waits until every write that this node has seen succeed would survive the loss of its
     /// machine.
     ///
-    /// A single container with a store loses its last writes in a crash, because the store gets
-    /// them in the background. Call this after a write that must not be lost. `Claim::save_durable`
-    /// saves a claim's state and waits in one call.
+    /// Permanent writes wait for that by themselves, unless `store_loss` is set or there is no
+    /// store. `Claim::save_durable` saves a claim's state and waits in one call.
     ///
-    /// It returns at once without a store, or if no machine has a majority of the votes. Otherwise
-    /// it waits for an upload, which starts at once and is shared by concurrent callers. The wait
-    /// ends within 12 s.
+    /// It returns at once if no machine has a majority of the votes. Otherwise it waits for an
+    /// upload to the store, which starts at once and is shared by concurrent callers. The wait ends
+    /// within 12 s.
     ///
     /// Call it right after the write, because it does not report writes that a recovery has lost
     /// before the call.
@@ -359,6 +419,8 @@ impl Node {
     /// Returns `DurableError::NotStored` if an upload takes 5 s. Further calls then fail at once
     /// until the store has caught up. The writes are in effect, so do not repeat them. Call this
     /// method again after a pause, or accept the risk.
+    ///
+    /// Returns `DurableError::NoStore` if an upload is needed, and there is no store.
     ///
     /// Returns `DurableError::Unconfirmed` if the node has no leader, or other nodes have taken
     /// over meanwhile. The writes may have been undone, so check them or write them again.
@@ -369,7 +431,8 @@ impl Node {
         self.consensus().await_durable(self.consensus().serving_formation()).boxed().await
     }
 
-    /// Like [`Node::durable`], but goes on waiting for up to two minutes while the store is only slow.
+    /// Like [`Node::durable`], but goes on waiting while the store is only slow, and succeeds on
+    /// one machine without a store.
     ///
     /// # Errors
     /// Fails like [`Node::durable`] if the leader's uploads fail.
@@ -378,8 +441,7 @@ impl Node {
         self.consensus().await_slow_upload(self.consensus().serving_formation()).boxed().await
     }
 
-    /// Returns `true` if [`Node::durable`] would depend on the store now. On a light node, this is
-    /// an estimate.
+    /// Returns `true` if [`Node::durable`] would depend on the store now.
     #[doc(hidden)]
     #[must_use]
     pub fn needs_upload(&self) -> bool {
@@ -541,6 +603,10 @@ impl Execution<'_> {
             write.confirm();
         }
     }
+}
+
+const fn is_success(reply: &Result<Reply, Error>) -> bool {
+    !matches!(reply, Err(_) | Ok(Reply::Error(_)))
 }
 
 async fn relay_backup(

@@ -61,7 +61,8 @@ impl StoreSetup {
         let (location, simulated) = machine.map(Machine::store).unwrap_or_default();
         let cluster = Some(config.cluster.id.to_string());
         let variables = Variables::current();
-        let options = machine.map(Machine::store_options).unwrap_or_default();
+        let mut options = machine.map(Machine::store_options).unwrap_or_default();
+        options.loss = options.loss.or(Url::store_loss_variable()?);
         let clock = clock.clone();
         let service = Platform::detect().service;
         let access =

@@ -12,6 +12,7 @@ const BUFFERS = 1;
 const BOUND = 2;
 const PATIENT = 4;
 const BACKGROUND = 8;
+const INTERNAL = 16;
 
 /** An argument as Redis clients send it. */
 const word = (value) => {
@@ -31,6 +32,8 @@ class Handle {
   #driverWrites = 0;
   /** How many changes of subscriptions are under way. */
   #subscriptionCalls = 0;
+  /** Whether this handle writes only the records of rooms or of Socket.IO, which never wait for the store. */
+  isInternal = false;
   /** Set if a Colyseus server finds its rooms through this handle's driver. @type {import("./matchmaking/seating.cjs").Seating | undefined} */
   seating;
 
@@ -116,7 +119,7 @@ class Handle {
       // A blocking pop can end before earlier writes.
       if (!(manner & BACKGROUND) && words[0] !== "BRPOP") this.#lastCommand = call;
       // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.
-      if (this.lane.command(call, spread(words, this.namespace), manner) === true) Promise.resolve().then(() => this.lane.endTurn());
+      if (this.lane.command(call, spread(words, this.namespace), this.isInternal ? manner | INTERNAL : manner) === true) Promise.resolve().then(() => this.lane.endTurn());
     });
   }
 
@@ -126,7 +129,7 @@ class Handle {
       if (!Array.isArray(commands)) throw new TypeError("a transaction must be an array of commands");
       if (this.isStrict) commands.forEach(checkCommand);
       if (!(manner & BACKGROUND)) this.#lastCommand = call;
-      this.lane.transaction(call, commands.map((words) => spread(words, this.namespace)), manner);
+      this.lane.transaction(call, commands.map((words) => spread(words, this.namespace)), this.isInternal ? manner | INTERNAL : manner);
     });
   }
 
@@ -247,7 +250,7 @@ class Handle {
     return this.shared.ask((call) => (native.awaitSlowUpload ? native.awaitSlowUpload(call) : native.durable(call)));
   }
 
-  /** Returns whether `node.durable()` would wait for the store now. On a light node, this is an estimate. */
+  /** Returns whether `node.durable()` would wait for the store now. */
   needsUpload() {
     return this.shared.native.needsUpload();
   }
@@ -309,5 +312,6 @@ exports.Handle = Handle;
 exports.BACKGROUND = BACKGROUND;
 exports.BUFFERS = BUFFERS;
 exports.BOUND = BOUND;
+exports.INTERNAL = INTERNAL;
 exports.PATIENT = PATIENT;
 exports.word = word;

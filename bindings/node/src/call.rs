@@ -49,6 +49,11 @@ impl CallFlags {
     const fn is_background(self) -> bool {
         self.bits & 8 != 0
     }
+
+    /// Whether this is a record of matchmaking, rooms or Socket.IO, which never waits for the store.
+    const fn is_internal(self) -> bool {
+        self.bits & 16 != 0
+    }
 }
 
 pub(crate) type ParseResult = Result<Command, command::Error>;
@@ -223,6 +228,26 @@ impl Call {
             && !matches!(self, Self::Presence { flags, .. } if flags.is_background())
     }
 
+    /// Returns `true` for a write whose answer may have to wait for the store.
+    pub(crate) fn is_permanent(&self, presence: &ClusterPresence, key_prefix: &[u8]) -> bool {
+        let has_permanent = |commands: &[ParseResult], flags: CallFlags| {
+            let operations = operations(commands, flags);
+            let request = Request::Transaction { watched: Vec::new(), operations };
+            presence.node().is_permanent(&request, key_prefix)
+        };
+        if let Self::Presence { request, class: Class::Write, flags, .. } = self {
+            !flags.is_internal() && presence.is_permanent(request, key_prefix)
+        } else if let Self::Transaction { commands, flags } = self {
+            !flags.is_internal() && has_permanent(commands, *flags)
+        } else if let Self::Command { command, flags, .. } = self {
+            self.class() == Class::Write
+                && !flags.is_internal()
+                && has_permanent(std::slice::from_ref(command), *flags)
+        } else {
+            false
+        }
+    }
+
     /// Returns `true` for a read that is too expensive to be run by every replica.
     fn is_slow_read(&self) -> bool {
         let is_slow = matches!(
@@ -275,7 +300,14 @@ async fn execute(
     requests: Vec<Request>,
     waited: Duration,
 ) -> Vec<Result<Reply, node::Error>> {
-    node.execute_by(requests, deadline(node, waited)).await
+    node.commit_by(requests, deadline(node, waited)).await
+}
+
+/// Returns the operations of the commands that could be parsed.
+fn operations(commands: &[ParseResult], flags: CallFlags) -> Vec<Operation> {
+    let (database, binding) = (flags.database, binding(flags));
+    let operation = |command: &Command| Operation { database, binding, command: command.clone() };
+    commands.iter().flatten().map(operation).collect()
 }
 
 pub(crate) async fn command(
@@ -306,13 +338,7 @@ pub(crate) async fn transaction(
     flags: CallFlags,
     waited: Duration,
 ) -> Value {
-    let binding = binding(flags);
-    let operation = |command: &Command| Operation {
-        database: flags.database,
-        binding,
-        command: command.clone(),
-    };
-    let operations: Vec<Operation> = commands.iter().flatten().map(operation).collect();
+    let operations = operations(&commands, flags);
     let mut replies = Vec::new();
     if !operations.is_empty() {
         let request = Request::Transaction { watched: Vec::new(), operations };

@@ -10,6 +10,9 @@
 //! within its own time limit. A call that a later write may have passed keeps its error.
 //! `src/api/presence/pipeline.rs` and `src/api/presence/retry.rs` of the workspace implement this.
 //!
+//! The answer to a permanent write may then wait for the store. Later calls do not, so that a slow
+//! upload delays no join.
+//!
 //! Invariants: a read sees every earlier write of the queue and no later one; writes take effect in
 //! order; driver calls begin in order, and the driver keeps that order; a message leaves after
 //! earlier writes, unless they take longer than [`MESSAGE_WAIT`] or are marked as background writes.
@@ -23,6 +26,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
 use quorate::Node;
+use quorate::ids::FormationId;
 use quorate::presence::driver::ClusterDriver;
 use quorate::presence::{self, ClusterPresence, Pipeline, Running};
 use quorate::pubsub::Subscriber;
@@ -33,6 +37,7 @@ use crate::call::{self, Call, Class};
 use crate::claims;
 use crate::listen::{self, MessageSink};
 use crate::port::{Item, Port};
+use crate::unstored::Unstored;
 use crate::value::{Failure, Value};
 
 /// Maximum number of calls waiting to start.
@@ -101,12 +106,16 @@ struct Completion {
     holds_messages: bool,
     numbers: Vec<u32>,
     values: Vec<Value>,
+    /// If there is a store, which of the calls are permanent writes, and the formation at their start.
+    permanent: Option<(Vec<bool>, FormationId)>,
 }
 
 struct CallQueue {
     node: Node,
     presence: ClusterPresence,
     driver: ClusterDriver,
+    key_prefix: String,
+    unstored: Unstored,
     port: Arc<Port>,
     subscriber: Arc<Subscriber>,
     pending: VecDeque<Job>,
@@ -141,7 +150,7 @@ pub(crate) async fn run(
     let bind = presence::colyseus::bind_with_prefix(&key_prefix);
     let config = presence::Config { bind, ..Default::default() };
     let presence = match ClusterPresence::with(node.clone(), &config) {
-        Ok(presence) => presence.in_database(database),
+        Ok(presence) => presence.in_database(database).without_store_wait(),
         Err(error) => {
             return refuse(&Failure::new("CONFIG", error.to_string()), pending, &mut inbox, &port)
                 .await;
@@ -156,6 +165,8 @@ pub(crate) async fn run(
     let in_flight = FuturesUnordered::new();
     let running = Running::default();
     let mut queue = CallQueue {
+        unstored: Unstored::new(node.clone()),
+        key_prefix,
         node,
         presence,
         driver,
@@ -271,6 +282,7 @@ impl CallQueue {
                 && self.pending.is_empty()
                 && self.in_flight.is_empty()
                 && self.writes.is_empty()
+                && self.unstored.is_empty()
             {
                 break;
             }
@@ -278,6 +290,7 @@ impl CallQueue {
             tokio::select! {
                 Some(completion) = self.in_flight.next(), if !self.in_flight.is_empty() => self.complete(completion),
                 Some(completion) = self.writes.next(), if !self.writes.is_empty() => self.complete(completion),
+                answers = self.unstored.next(), if !self.unstored.is_empty() => self.answer(answers),
                 job = inbox.recv(), if has_space => match job {
                     Some(job) => {
                         self.pending.push_back(job);
@@ -299,6 +312,7 @@ impl CallQueue {
 
     /// Starts all calls that may start. If a message is waiting for writes, returns its deadline.
     fn start_ready(&mut self) -> Option<Instant> {
+        self.refuse_unstorable();
         while let Some(next) = self.pending.front() {
             let class = next.call.class();
             let busy = self.reads + self.writes.len() + self.messages;
@@ -324,7 +338,7 @@ impl CallQueue {
                     true
                 }
                 Class::Message | Class::Driver | Class::Unordered => true,
-                Class::Flush => busy == 0,
+                Class::Flush => busy == 0 && self.unstored.is_empty(),
             };
             if !may_start {
                 return None;
@@ -340,6 +354,24 @@ impl CallQueue {
             }
         }
         None
+    }
+
+    fn is_permanent(&self, job: &Job) -> bool {
+        job.call.is_permanent(&self.presence, self.key_prefix.as_bytes())
+    }
+
+    /// Fails the waiting permanent writes, if the store would not take them.
+    fn refuse_unstorable(&mut self) {
+        if !self.pending.is_empty()
+            && self.node.may_await_store()
+            && let Some(refusal) = self.node.store_refusal()
+        {
+            let refusal = Value::Error(Failure::from_text(refusal.to_string()));
+            let pending = std::mem::take(&mut self.pending).into_iter();
+            let (refused, others): (VecDeque<_>, _) = pending.partition(|it| self.is_permanent(it));
+            self.pending = others;
+            self.answer(refused.into_iter().map(|job| (job.number, refusal.clone())));
+        }
     }
 
     /// Starts the next calls as one batch. Returns `false` if they must wait.
@@ -386,6 +418,10 @@ impl CallQueue {
     /// Puts the next `len` calls in flight. `future` gives their results.
     fn launch(&mut self, class: Class, len: usize, future: BoxFuture<'static, Vec<Value>>) {
         let holds_messages = self.pending.iter().take(len).any(|job| job.call.holds_messages());
+        let permanent = (class == Class::Write && self.node.may_await_store()).then(|| {
+            let are_permanent = self.pending.iter().take(len).map(|job| self.is_permanent(job));
+            (are_permanent.collect(), self.node.serving_formation())
+        });
         let numbers = self.pending.drain(..len).map(|job| job.number).collect();
         self.awaited_writes += usize::from(holds_messages);
         match class {
@@ -398,7 +434,7 @@ impl CallQueue {
         let hold = (class != Class::Unordered).then(|| self.port.liveness.hold());
         let completion = future.map(move |values| {
             drop(hold);
-            Completion { class, holds_messages, numbers, values }
+            Completion { class, holds_messages, numbers, values, permanent }
         });
         if class == Class::Write {
             self.writes.push_back(completion.boxed());
@@ -441,7 +477,7 @@ impl CallQueue {
     }
 
     fn complete(&mut self, completion: Completion) {
-        let Completion { class, holds_messages, numbers, values } = completion;
+        let Completion { class, holds_messages, numbers, values, permanent } = completion;
         self.awaited_writes -= usize::from(holds_messages);
         match class {
             Class::Read => self.reads -= 1,
@@ -449,6 +485,20 @@ impl CallQueue {
             Class::Write | Class::Unordered | Class::Flush => {}
         }
         let answers = numbers.into_iter().zip(values);
-        self.port.put(answers.map(|(number, value)| Item::answer(number, value)));
+        match permanent {
+            Some((are_permanent, since)) if self.node.must_await_store() => {
+                let mut are_permanent = are_permanent.into_iter();
+                let (held, others): (Vec<_>, Vec<_>) = answers.partition(|(_, value)| {
+                    are_permanent.next() == Some(true) && !matches!(value, Value::Error(_))
+                });
+                self.unstored.add(held, since);
+                self.answer(others);
+            }
+            Some(_) | None => self.answer(answers),
+        }
+    }
+
+    fn answer(&self, answers: impl IntoIterator<Item = (u32, Value)>) {
+        self.port.put(answers.into_iter().map(|(number, value)| Item::answer(number, value)));
     }
 }

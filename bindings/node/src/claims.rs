@@ -36,9 +36,16 @@ pub(crate) fn outcome(result: std::result::Result<(), ClaimError>) -> Value {
 #[expect(clippy::missing_errors_doc, reason = "all fail when there are no threads for them")]
 impl NativeNode {
     /// Claims a name. Resolves to null or `[epoch, saved state, is_given_up]`. The end of the claim
-    /// is reported under `number`.
+    /// is reported under `number`. The saves of an internal claim do not wait for the store.
     #[napi]
-    pub fn claim(&self, call: u32, name: Word, keep_ms: Option<i64>, number: u32) -> Result<()> {
+    pub fn claim(
+        &self,
+        call: u32,
+        name: Word,
+        keep_ms: Option<i64>,
+        number: u32,
+        is_internal: Option<bool>,
+    ) -> Result<()> {
         let keep =
             keep_ms.map_or(Claim::KEEP_FOR_EVER, |ms| Duration::from_millis(ms.unsigned_abs()));
         let name = bytes(name);
@@ -46,7 +53,11 @@ impl NativeNode {
         let port = Arc::clone(&self.port);
         self.with_node(call, async move |node| {
             node.ready().await;
-            let claim = match node.claim_keeping(&name, keep).await {
+            let claim = match is_internal {
+                Some(true) => node.take_claim(&name, keep, true).await,
+                Some(false) | None => node.claim_keeping(&name, keep).await,
+            };
+            let claim = match claim {
                 Ok(Some(claim)) => claim,
                 Ok(None) => return Value::Null,
                 Err(error) => return error_value(&error),

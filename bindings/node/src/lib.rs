@@ -26,5 +26,6 @@ mod port;
 mod ports;
 mod runtime;
 mod streams;
+mod unstored;
 mod value;
 mod watchdog;

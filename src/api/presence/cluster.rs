@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_data::command::entry::Binding;
-use quorate_data::command::{Command, Operation, Reply};
+use quorate_data::command::{Command, Operation, Reply, Request};
 use quorate_net::pubsub::{Kind, Subscription as Local};
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ use super::request::{ParsedRequest, parse};
 use super::retry::{self, Batch};
 use super::{Asked, Config, Error, Pipeline, Presence, Subscription, typed_reply};
 use crate::node::bind::Patterns;
-use crate::node::{Interrupt, Node};
+use crate::node::{self, Interrupt, Node};
 
 /// A presence backed by a cluster node. Clones are cheap and share state; several presences may use
 /// one node.
@@ -44,6 +44,7 @@ pub struct ClusterPresence {
     inner: Arc<Inner>,
     is_bound: bool,
     database: u8,
+    awaits_store: bool,
 }
 
 #[derive(Debug)]
@@ -117,7 +118,7 @@ impl ClusterPresence {
         let patterns = Patterns::new(&config.bind);
         let calls = Calls::new(node.pubsub().clone());
         let inner = Inner { node, retry_timeout, patterns, listeners, calls };
-        Self { inner: Arc::new(inner), is_bound: false, database: 0 }
+        Self { inner: Arc::new(inner), is_bound: false, database: 0, awaits_store: true }
     }
 
     /// Returns a handle whose writes are bound to this process. Its keys, fields, members and
@@ -135,6 +136,20 @@ impl ClusterPresence {
     #[must_use]
     pub fn in_database(self, database: u8) -> Self {
         Self { database, ..self }
+    }
+
+    /// Leaves the wait for the store to the caller, whose later calls must not queue behind it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_store_wait(self) -> Self {
+        Self { awaits_store: false, ..self }
+    }
+
+    /// See [`Node::is_permanent`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_permanent(&self, call: &Asked, key_prefix: &[u8]) -> bool {
+        self.parse(call).is_ok_and(|it| self.node().is_permanent(&it.request, key_prefix))
     }
 
     /// Returns the underlying node.
@@ -157,7 +172,8 @@ impl ClusterPresence {
     }
 
     /// Like [`Presence::execute_after`], but the calls take effect after the earlier ones of
-    /// `pipeline`, which need not have ended. Reads go through the log too. The node must be ready.
+    /// `pipeline`, which need not have ended. Reads go through the log too, and nothing waits for
+    /// the store. The node must be ready.
     ///
     /// Returns `None`, without any effect, if the calls can only run after the pipeline has drained.
     #[doc(hidden)]
@@ -197,9 +213,21 @@ impl ClusterPresence {
         batch.budget.deadline(self.node().config().consensus.request_timeout)
     }
 
+    async fn attempt(
+        &self,
+        requests: Vec<Request>,
+        deadline: Instant,
+    ) -> Vec<Result<Reply, node::Error>> {
+        if self.awaits_store {
+            self.node().execute_by(requests, deadline).await
+        } else {
+            self.node().commit_by(requests, deadline).await
+        }
+    }
+
     /// Executes a batch, retrying each call until it is answered or must not be retried.
     async fn execute_with_retry(&self, mut batch: Batch) -> Vec<Result<Reply, Error>> {
-        let attempt = self.node().execute_by(batch.requests().collect(), self.deadline(&batch));
+        let attempt = self.attempt(batch.requests().collect(), self.deadline(&batch));
         let replies = batch.budget.charge(attempt).await;
         retry::record([&mut batch], replies);
         if batch.is_finished() {
@@ -222,7 +250,7 @@ impl ClusterPresence {
             let Some(oldest) = batches.next() else { return };
             let before = oldest.budget.spent();
             oldest.budget.back_off().await;
-            let attempt = self.node().execute_by(requests, self.deadline(oldest));
+            let attempt = self.attempt(requests, self.deadline(oldest));
             let replies = oldest.budget.charge(attempt).await;
             let time = oldest.budget.spent().saturating_sub(before);
             batches.for_each(|batch| batch.budget.spend(time));

@@ -8,10 +8,10 @@
 //! gone, or most are out of reach, another node waits for the lease to expire, takes the head, and
 //! continues from the newest copy that it can reach.
 //!
-//! A write does not wait for the store unless its caller asks for that
+//! A write waits for the store only while one machine has most of the votes
 //! (`src/cluster/durability.rs`), and the cluster keeps serving while the store is down
-//! (`outage.rs`). The price is that a loss of all machines costs the last seconds of writes, and
-//! that new nodes must sometimes wait for a seed that does not answer.
+//! (`outage.rs`). The price is that a loss of several machines can cost the last seconds of writes,
+//! and that new nodes must sometimes wait for a seed that does not answer.
 //!
 //! The released type `Store` is unrelated: it is a node's data folder.
 //!

@@ -25,7 +25,7 @@ pub struct Instance {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// How much a crash of all machines may lose.
+    /// How much a crash of all machines may lose. If this is set, no write waits for its upload.
     pub loss: Option<Duration>,
     /// How long earlier states can be restored.
     pub history: Option<Duration>,

@@ -218,7 +218,7 @@ impl Tail {
         tokio::select! {
             biased;
             () = leadership.wake_upload.notified() => {}
-            () = upload_on_demand::due(leadership, self.extended_at), if can_hurry => {}
+            () = upload_on_demand::due(leadership, remote, self.extended_at), if can_hurry => {}
             () = due => {}
         }
         // The head could not be written sooner, and can now carry the entries of that wait too.

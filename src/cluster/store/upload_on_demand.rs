@@ -13,7 +13,7 @@
 //!
 //! The leader starts such an upload as soon as the last one is confirmed. All calls that arrive
 //! during an upload share the next one, so a call waits for one or two uploads. At most 20 start in
-//! a second. For ten minutes after a bucket has answered 429 or 409, all uploads and renewals are
+//! a second, except in a folder. For ten minutes after a bucket has answered 429 or 409, all uploads and renewals are
 //! 1.05 s apart, so a call then waits about a second, and at most two.
 //!
 //! The entries go into the head, like those of any upload. Objects and snapshots thus follow the
@@ -28,13 +28,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_base::time::timeouts;
-use quorate_net::transport;
 use quorate_raft::replica::raft::{StoredMembership, Vote};
-use quorate_raft::replica::wire::{Answer, Call, Durability};
+use quorate_raft::replica::wire::{Answer, Call, Durability, FailureKind};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::head::Head;
 use super::leadership::Leadership;
+use super::remote::Remote;
 use super::shared::FleetStore;
 use super::state::Target;
 
@@ -100,7 +100,7 @@ impl FleetStore {
             })
     }
 
-    fn has_spread_votes(&self, membership: &StoredMembership) -> bool {
+    fn is_membership_spread(&self, membership: &StoredMembership) -> bool {
         let configs = membership.get_joint_config();
         !configs.is_empty()
             && configs.iter().all(|voters| {
@@ -109,24 +109,53 @@ impl FleetStore {
             })
     }
 
-    /// Returns `true` if there is a store, and a commit does not prove that two machines have the
-    /// entry. A light node does not know the voters, so it estimates that from the replicas.
-    pub(crate) fn needs_upload(&self) -> bool {
+    /// Returns `true` if a commit proves that two machines have the entry.
+    pub(crate) fn has_spread_votes(&self) -> bool {
         let state = &self.replica.state;
-        if self.address().is_none() {
-            return false;
-        }
         if state.is_light() {
+            let configs = self.replica.with_mirror(|it| it.position.voters.clone());
             let replicas = state.replicas().borrow().clone();
-            let nodes: Vec<_> = replicas.values().map(|it| (it.node, &it.placement)).collect();
-            return !self.is_spread(&nodes);
+            let place = |id: &NodeId| {
+                replicas.values().find(|it| it.node == *id).map(|it| (it.node, &it.placement))
+            };
+            return configs.is_some_and(|configs| {
+                let mut placed = configs.iter().map(|it| it.iter().map(place).collect());
+                !configs.is_empty()
+                    && placed.all(|it: Option<Vec<_>>| it.is_some_and(|it| self.is_spread(&it)))
+            });
         }
         // The applied voters have all earlier entries, but newer ones may have committed the last.
         let newest = self.replica.membership();
         let applied = state.position().1;
-        state.awaited_snapshot().is_some()
-            || !self.has_spread_votes(&applied)
-            || newest.log_id() > applied.log_id() && !self.has_spread_votes(&newest)
+        state.awaited_snapshot().is_none()
+            && self.is_membership_spread(&applied)
+            && (newest.log_id() <= applied.log_id() || self.is_membership_spread(&newest))
+    }
+
+    /// Returns `true` if there is a store, and a commit does not prove that two machines have the
+    /// entry.
+    pub(crate) fn needs_upload(&self) -> bool {
+        self.address().is_some() && !self.has_spread_votes()
+    }
+
+    /// Returns `true` if this node knows of a store, and its user has not chosen a loss.
+    pub(crate) fn may_delay_replies(&self) -> bool {
+        *self.permit().is_store_known.borrow() && self.options().loss.is_none()
+    }
+
+    /// Returns `false` while a fleet that had no store cannot begin to use one, as during the deploy
+    /// that adds the setting. Its writes are then as safe as they were before.
+    pub(crate) fn is_in_use(&self) -> bool {
+        let has_heard = self.gateway_asked_at.try_lock().is_ok_and(|it| it.is_some());
+        self.used_address().is_some()
+            || self.failure_kind() == Some(FailureKind::NoSnapshot)
+            || self.replica.state.is_light() && !has_heard
+    }
+
+    /// Returns why uploads fail, if they have done so for longer than a caller waits.
+    pub(crate) fn outage(&self) -> Option<String> {
+        self.notes.lock().failing_since.filter(|it| it.elapsed() >= STORE_TIMEOUT)?;
+        self.failure().filter(|_| self.is_failing())
     }
 
     /// Makes one attempt to secure all that `formation` has committed. A node that cannot tell asks
@@ -161,7 +190,6 @@ impl FleetStore {
         };
         match answer {
             Ok(Answer::Secured(durability)) => durability,
-            Err(transport::Error::NoAnswer) => Durability::Unsupported,
             Ok(_) | Err(_) => Durability::NoLeader,
         }
     }
@@ -202,7 +230,7 @@ impl FleetStore {
     }
 
     /// Returns the answer for a caller who waits no longer for the store.
-    pub(crate) fn overdue(&self) -> Durability {
+    fn overdue(&self) -> Durability {
         let slow = || format!("an upload takes more than {} s", STORE_TIMEOUT.as_secs());
         Durability::NotStored(self.failure().unwrap_or_else(slow))
     }
@@ -217,13 +245,13 @@ fn is_wanted(leadership: &Leadership) -> bool {
 }
 
 /// Waits until an upload should start for a caller. The last one began at `last_start`.
-pub(super) async fn due(leadership: &Leadership, last_start: Instant) {
+pub(super) async fn due(leadership: &Leadership, remote: &Remote, last_start: Instant) {
     let mut changed = leadership.store.demand_changed.subscribe();
     while !is_wanted(leadership) {
         // Cannot fail: the store owns the sender.
         let _is_open = changed.changed().await.is_ok();
     }
-    if last_start.elapsed() < UPLOAD_SPACING {
+    if remote.bucket.bills_requests() && last_start.elapsed() < UPLOAD_SPACING {
         sleep_until(last_start + UPLOAD_SPACING).await;
     }
 }

@@ -74,6 +74,10 @@ impl Folder {
 }
 
 impl Backend for Folder {
+    fn bills_requests(&self) -> bool {
+        false
+    }
+
     fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Option<(Bytes, Version)>> {
         let file = self.file(name);
         self.run(move |root| {

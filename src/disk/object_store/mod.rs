@@ -125,6 +125,10 @@ pub trait Backend: Debug + Send + Sync {
     fn list<'a>(&'a self, prefix: &'a str, cursor: Option<&'a str>) -> Pending<'a, Page>;
     /// Removes an object if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+    /// Returns `true` if each request may cost money.
+    fn bills_requests(&self) -> bool {
+        true
+    }
     /// Chooses the way in which later writes express their conditions. Returns `false` if there is
     /// none with this number. [`Bucket::check_conditions`] tries them in order, from 0.
     fn use_dialect(&self, number: usize) -> bool {
@@ -212,6 +216,11 @@ impl Bucket {
     #[doc(hidden)]
     pub async fn free_bytes(&self) -> Option<u64> {
         tokio::time::timeout(self.timeout, self.backend.free_bytes()).await.ok()?.ok()?
+    }
+
+    /// Returns `true` if each request may cost money.
+    pub fn bills_requests(&self) -> bool {
+        self.backend.bills_requests()
     }
 
     /// Returns the totals of this handle and its clones.

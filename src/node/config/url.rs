@@ -22,6 +22,7 @@ const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]
 const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait, trust_dns, copy, store, store_loss, store_history, store_history_max";
 const STORE_VARIABLE: &str = "QUORATE_STORE";
 const SECRET_VARIABLE: &str = "QUORATE_SECRET";
+const STORE_LOSS_VARIABLE: &str = "QUORATE_STORE_LOSS";
 const BOOTSTRAP_WAIT_VARIABLE: &str = "QUORATE_BOOTSTRAP_WAIT";
 const HOSTS_MAX: usize = 256;
 /// Longer input is not quoted in errors, because it may be a misplaced secret.
@@ -56,7 +57,7 @@ const QUOTED_LEN_MAX: usize = 40;
 /// | option | default | meaning |
 /// |---|---|---|
 /// | `store` | none | A bucket or folder in which the state outlives every machine. Without this option, `QUORATE_STORE` applies. |
-/// | `store_loss` | `2s` | How much a crash of all machines may lose, from `2s` to `5s`. Uploads are that time less 0.6 s apart, so a store that takes longer than 0.6 s adds to the loss. The time between checks of the stored copy grows in proportion. |
+/// | `store_loss` | none | How much a crash of all machines may lose, from `2s` to `5s`. Without it, a write waits for its upload while one machine has most of the votes, and other fleets upload as with `2s`. Uploads are that time less 0.6 s apart, so a store that takes longer than 0.6 s adds to the loss. The time between checks of the stored copy grows in proportion. Without this option, `QUORATE_STORE_LOSS` applies. |
 /// | `store_history` | `1d` | How far you can go back in time. `0s` keeps no history. A change applies to the states that are replaced from then on. |
 /// | `store_history_max` | `4GiB`, or no limit if `store_history` is set | The most space that this history takes. |
 /// | `keep_state` | no limit | Lets the state on a machine expire once no process has run there for this long. With `0s`, no journals are kept. The copy in a store never expires. |
@@ -72,7 +73,7 @@ const QUOTED_LEN_MAX: usize = 40;
 /// | `bootstrap_wait` | no limit | How long a node without any state waits for seeds that do not answer before it begins an empty cluster. Set it only for a first start. Without this option, `QUORATE_BOOTSTRAP_WAIT` applies. |
 ///
 /// If nodes differ in `store_loss`, `store_history` or `store_history_max`, the leader's value
-/// applies.
+/// applies, except that each node decides whether its own writes wait.
 ///
 /// # Which nodes have a copy
 ///
@@ -399,6 +400,16 @@ impl Url {
             || Error::Room(format!("{BOOTSTRAP_WAIT_VARIABLE} must be a time such as 10s"));
         let parse = |text: String| duration_text::parse(&text).map_err(|_| invalid());
         unquoted_variable(BOOTSTRAP_WAIT_VARIABLE).map(parse).transpose()
+    }
+
+    /// Reads `QUORATE_STORE_LOSS`, which applies unless the URL has the option.
+    pub(crate) fn store_loss_variable() -> Result<Option<Duration>, Error> {
+        let invalid = || Error::Room(format!("{STORE_LOSS_VARIABLE} must be from 2s to 5s"));
+        let parse = |text: String| {
+            let loss = duration_text::parse(&text).ok();
+            loss.filter(|it| StoreOptions::LOSS_RANGE.contains(it)).ok_or_else(invalid)
+        };
+        unquoted_variable(STORE_LOSS_VARIABLE).map(parse).transpose()
     }
 
     /// Returns the pairs of addresses, to listen at and to advertise, from which a process of

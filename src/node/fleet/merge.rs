@@ -339,7 +339,7 @@ async fn apply_claim(
 ) -> Result<bool, ClaimError> {
     // When deleting, use the default retention in case the deletion fails and the state stays.
     let keep = if state.is_some() { keep } else { Claim::KEEP };
-    let claim = node.claim_keeping(name, keep).await?;
+    let claim = node.take_claim(name, keep, true).await?;
     let Some(claim) = claim.filter(|it| it.saved() == expected.as_ref()) else { return Ok(false) };
     match state {
         Some(state) => claim.release(Some(state)).await?,

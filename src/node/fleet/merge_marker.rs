@@ -44,7 +44,7 @@ impl Marker {
                 || node.consensus().with_state(Keyspace::space_for_merge) >= SIZE_MAX
         };
         while fits() {
-            match node.claim_keeping(&name(formation), RETENTION).await {
+            match node.take_claim(&name(formation), RETENTION, true).await {
                 Ok(Some(claim)) => return Some(Self(claim)),
                 Ok(None) if Instant::now() < deadline => {}
                 Err(ClaimError::Unanswered(_)) => {}

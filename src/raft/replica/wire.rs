@@ -267,8 +267,6 @@ pub enum Durability {
     NotStored(String),
     /// The caller should ask again.
     NoLeader,
-    /// The leader or the gateway has declined the call.
-    Unsupported,
 }
 
 /// A candidate's request for a vote. The engine's own type has other bytes than released nodes read.

@@ -7,8 +7,8 @@
 
 const { warn } = require("../warnings.cjs");
 
-/** The error codes that calls fail with while the cluster has no leader. */
-const OUTAGES = new Set(["TRYAGAIN", "UNKNOWN", "CLUSTERDOWN"]);
+/** The error codes that calls fail with while the cluster has no leader, or the store of its only machine is down. */
+const OUTAGES = new Set(["TRYAGAIN", "UNKNOWN", "CLUSTERDOWN", "MISCONF"]);
 const AGAIN_MS = 500;
 
 /**

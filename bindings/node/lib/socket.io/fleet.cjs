@@ -94,6 +94,7 @@ class Fleet {
     // A handle runs its calls in order. Writes and reads get separate handles, so that pub/sub messages do not queue
     // behind calls that need a quorum.
     this.writer = new Handle(handle.shared);
+    this.writer.isInternal = true;
     this.reader = new Handle(handle.shared);
     this.everyone = `${this.key}:everyone`;
     this.table = `${this.key}:servers`;

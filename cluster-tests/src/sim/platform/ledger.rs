@@ -34,7 +34,7 @@ pub(super) struct Ledger {
     promised: Duration,
     pub(super) kept: Vec<Write>,
     pub(super) lost: Vec<Write>,
-    /// The writes for which `Node::durable` has awaited an upload.
+    /// The permanent writes of one machine, and those for which `Node::durable` has awaited an upload.
     pub(super) stored: BTreeSet<u64>,
     /// The times whose writes may be lost.
     risks: Vec<Range<Duration>>,

@@ -79,7 +79,8 @@ impl Players {
         self.calm_from = self.calm_from.max(until + CALM_AFTER);
     }
 
-    /// Sends a write through the node of `host`.
+    /// Sends a write through the node of `host`. That of a join is matchmaking's, which does not wait
+    /// for the store. Any other is permanent.
     pub(super) fn write(&mut self, host: &Host, is_join: bool, now: Duration) {
         self.writes += 1;
         let number = self.writes;
@@ -89,16 +90,20 @@ impl Players {
         let requests =
             vec![request(["APPEND", "writes", &format!("{number} ")]), request(["GET", "writes"])];
         host.spawn(|node| async move {
-            let replies = timeout(REPLY_TIMEOUT, Box::pin(node.execute(requests))).await;
+            let needed_upload = node.needs_upload();
+            let deadline = tokio::time::Instant::now() + node.config().consensus.request_timeout;
+            let replies = match is_join {
+                true => timeout(REPLY_TIMEOUT, Box::pin(node.commit_by(requests, deadline))).await,
+                false => timeout(REPLY_TIMEOUT, Box::pin(node.execute(requests))).await,
+            };
             if let Ok([Ok(Reply::Integer(_)), read]) = replies.as_deref() {
                 let tenure = tenure(&node.status());
                 let write = Write { number, container, tenure, sent_at: now, answered_at: now };
                 let seen = read.as_ref().ok().and_then(numbers);
                 let _is_over = sender.send(Answer { write, seen, is_join }).await.is_err();
-                // Only a few wait, so that most writes still depend on the regular uploads.
-                if number % 16 == 1
-                    && node.needs_upload()
-                    && node.durable().await.is_ok()
+                // Few joins ask for an upload, so that most still depend on the regular ones.
+                if needed_upload
+                    && (!is_join || number % 16 == 1 && Box::pin(node.durable()).await.is_ok())
                     && node.needs_upload()
                 {
                     let _is_over = stored_sender.send(number).await.is_err();
@@ -129,6 +134,9 @@ impl World {
                 && container.game.as_ref().is_some_and(|it| it.receive(&container.host, now))
             {
                 self.players.write(&container.host, true, now);
+                if self.players.writes.is_multiple_of(7) {
+                    self.players.write(&container.host, false, now);
+                }
             }
         }
     }

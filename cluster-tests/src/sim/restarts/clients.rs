@@ -9,6 +9,7 @@ use quorate::Node;
 use quorate::command::settings::{Setting, Settings};
 use quorate::command::users::{Rules, UsersChange};
 use quorate::command::{Reply, Request};
+use quorate::node::Claim;
 use quorate::node::status::State;
 use tokio::time::{Instant, sleep};
 
@@ -109,8 +110,11 @@ impl Client {
         Some(())
     }
 
+    /// No write waits for the store, as with `store_loss`, so each must succeed while that is down.
+    /// The seeded platform checks those that wait.
     async fn execute(&self, requests: Vec<Request>) -> Option<Vec<Reply>> {
-        self.node.execute(requests).await.into_iter().map(Result::ok).collect()
+        let deadline = Instant::now() + self.node.config().consensus.request_timeout;
+        self.node.commit_by(requests, deadline).await.into_iter().map(Result::ok).collect()
     }
 
     async fn read_keys(&self) -> Option<BTreeSet<Item>> {
@@ -178,7 +182,9 @@ impl Client {
             writes.push((Item::User(old), true, delete_user(old)));
         }
         self.write(round, writes).await?;
-        let claim = self.node.claim(format!("claim-{n}").as_bytes()).await.ok()??;
+        let name = format!("claim-{n}");
+        let claim =
+            self.node.take_claim(name.as_bytes(), Claim::KEEP_FOR_EVER, true).await.ok()??;
         claim.save("saved".into()).await.ok()?;
         self.checker.lock().acknowledge(round, Item::Claim(n), false);
         Some(())

@@ -266,7 +266,7 @@ impl ClusterDriver {
         let execute = |deadline| {
             let requests = vec![request.clone()];
             async move {
-                let reply = self.node.execute_by(requests, deadline).await.pop();
+                let reply = self.node.commit_by(requests, deadline).await.pop();
                 let reply = reply.unwrap_or(Err(node::Error::Stopped))?;
                 Ok(if let Reply::Error(error) = reply { Err(error) } else { Ok(reply) })
             }

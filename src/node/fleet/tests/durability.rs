@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use quorate_cluster::{Remote, Service, StoreAccess, StoreOptions};
+use quorate_data::command::{Command, Operation, Request};
 use quorate_disk::object_store::{Bucket, Fault, Location, Memory};
 
 use super::*;
-use crate::node::{ClaimError, DurableError, Hosting};
+use crate::node::{Claim, ClaimError, DurableError, Hosting};
 
 const ADDRESS: &str = "s3://simulated";
 
@@ -85,13 +86,29 @@ async fn setup(locations: &[MachinePort]) -> Setup {
     Setup { world, nodes, memory, remote: access.open(ADDRESS).unwrap() }
 }
 
+/// Takes a claim whose plain saves do not wait for the store.
+async fn room_claim(node: &Node, name: &str) -> Claim {
+    node.take_claim(name.as_bytes(), Claim::KEEP, true).await.unwrap().unwrap()
+}
+
+async fn try_exec(node: &Node, line: &str) -> Result<Reply, crate::node::Error> {
+    let words: Vec<_> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+    node.command(Command::parse(&words).unwrap()).await
+}
+
 impl Setup {
+    async fn stored_reply(&self, line: &str) -> Reply {
+        let words: Vec<_> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+        let request = Request::One(Operation::new(0, Command::parse(&words).unwrap()));
+        Box::pin(self.remote.load_newest()).await.apply_request(Timestamp::ZERO, &request)
+    }
+
     async fn stored(&self, name: &str) -> Option<Bytes> {
         Box::pin(self.remote.load_newest()).await.claims().saved(name.as_bytes())
     }
 
     async fn save_and_check(&self, node: &Node, name: String) {
-        let claim = node.claim(name.as_bytes()).await.unwrap().unwrap();
+        let claim = room_claim(node, &name).await;
         claim.save_durable("prize".into()).await.unwrap();
         assert_eq!(self.stored(&name).await, Some("prize".into()), "{name}");
     }
@@ -117,11 +134,85 @@ async fn saves_of_all_roles_on_one_machine_share_uploads() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_store_has_each_permanent_write_that_one_machine_acknowledges() {
+    let fleet = setup(&[(1, 0), (1, 1), (1, 2), (1, 3)]).await;
+    fleet.memory.set_fault(Some(Fault::Slow(Duration::from_millis(40))));
+    let before = fleet.puts();
+    let write = async |number: usize| {
+        let node = &fleet.nodes[number % 4];
+        sleep(Duration::from_millis(3) * u32::try_from(number).unwrap()).await;
+        exec(node, &format!("RPUSH jobs:{number} a")).await;
+        assert_eq!(fleet.stored_reply(&format!("LLEN jobs:{number}")).await, Reply::Integer(1));
+        let claim = node.claim(format!("room:{number}").as_bytes()).await.unwrap().unwrap();
+        claim.save("bids".into()).await.unwrap();
+        assert_eq!(fleet.stored(&format!("room:{number}")).await, Some("bids".into()));
+        claim.finish().await.unwrap();
+        assert_eq!(fleet.stored(&format!("room:{number}")).await, None);
+    };
+    join_all((0..80).map(write)).await;
+    assert!(fleet.puts() - before < 40, "concurrent writes share an upload");
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_an_outage_no_permanent_write_succeeds_and_matchmaking_goes_on() {
+    let fleet = setup(&[(1, 0), (1, 1)]).await;
+    for node in &fleet.nodes {
+        let claim = node.claim(node.id().to_string().as_bytes()).await.unwrap().unwrap();
+        exec(node, "DEL jobs").await;
+        exec(node, "RPUSH jobs a b").await;
+        fleet.memory.set_fault(Some(Fault::Down));
+        assert_eq!(try_exec(node, "INCR gold").await, Err(crate::node::Error::Unknown));
+        let Reply::Error(refusal) = exec(node, "LPOP jobs").await else { panic!("it has popped") };
+        assert!(refusal.to_string().starts_with("MISCONF"), "{refusal}");
+        assert_eq!(exec(node, "LLEN jobs").await, Reply::Integer(2));
+        assert!(matches!(claim.save("bids".into()).await, Err(ClaimError::Refused(_))));
+        assert_eq!(exec(node, "HSET roomcaches a b").await, Reply::Integer(1));
+        assert_eq!(exec(node, "HDEL roomcaches a").await, Reply::Integer(1));
+        room_claim(node, "room").await.release(Some("save".into())).await.unwrap();
+
+        fleet.memory.set_fault(None);
+        wait_until("the store is back", || node.store_refusal().is_none()).await;
+        assert_eq!(exec(node, "LPOP jobs").await, Reply::Bulk("a".into()));
+        assert_eq!(fleet.stored_reply("LLEN jobs").await, Reply::Integer(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_brief_outage_only_delays_a_write() {
+    let fleet = setup(&[(1, 0)]).await;
+    fleet.memory.set_fault(Some(Fault::Down));
+    let mend = async {
+        sleep(Duration::from_secs(7)).await;
+        fleet.memory.set_fault(None);
+    };
+    assert_eq!(tokio::join!(exec(&fleet.nodes[0], "INCR gold"), mend).0, Reply::Integer(1));
+    assert_eq!(fleet.stored_reply("GET gold").await, Reply::Bulk("1".into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_store_only_several_machines_are_durable() {
+    let mut world = World::new(&[1]);
+    let mut nodes = world.fleet(&[1]).await;
+    assert_eq!(nodes[0].durable().await, Err(DurableError::NoStore));
+    assert_eq!(nodes[0].await_slow_upload().await, Ok(()));
+    for machine in 2..=4 {
+        world.copy = if machine < 4 { CopyMode::Count(3) } else { CopyMode::Never };
+        nodes.push(Box::pin(world.start((machine, 0))).await);
+        until_one_cluster(&nodes).await;
+    }
+    wait_until("all vote", || nodes.iter().all(|it| it.status().voters.len() == 3)).await;
+    for node in &nodes {
+        exec(node, "INCR gold").await;
+        assert_eq!(node.durable().await, Ok(()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_wait_outlasts_the_leader() {
     let fleet = setup(&[(1, 0), (1, 1), (1, 2)]).await;
     let leader = fleet.nodes.iter().position(|it| it.status().raft.role == Role::Leader).unwrap();
     let node = &fleet.nodes[(leader + 1) % 3];
-    let claim = node.claim(b"room").await.unwrap().unwrap();
+    let claim = room_claim(node, "room").await;
     fleet.memory.set_fault(Some(Fault::Down));
     claim.save("prize".into()).await.unwrap();
     let crash = async {
@@ -159,7 +250,7 @@ async fn a_machine_without_a_vote_does_not_replace_the_store() {
 async fn an_outage_delays_only_the_first_save() {
     let fleet = setup(&[(1, 0)]).await;
     let node = &fleet.nodes[0];
-    let claim = node.claim(b"room").await.unwrap().unwrap();
+    let claim = room_claim(node, "room").await;
     fleet.memory.set_fault(Some(Fault::Down));
     let started = Instant::now();
     for number in 0..10 {
@@ -178,7 +269,7 @@ async fn an_outage_delays_only_the_first_save() {
 #[tokio::test(start_paused = true)]
 async fn many_uploads_keep_the_chain_short_and_the_sequence_number_slow() {
     let fleet = setup(&[(1, 0)]).await;
-    let claim = fleet.nodes[0].claim(b"room").await.unwrap().unwrap();
+    let claim = room_claim(&fleet.nodes[0], "room").await;
     let first = fleet.remote.read_head().await.unwrap();
     let started = Instant::now();
     for number in 0..1_000 {
@@ -199,11 +290,11 @@ async fn a_successor_in_the_holders_place_loses_nothing_that_another_node_has() 
         let mut fleet = setup(&[(1, 0)]).await;
         let holder = fleet.nodes.remove(0);
         while fleet.remote.read_head().await.unwrap().mark.is_none() {
-            exec(&holder, "INCR stored").await;
+            exec(&holder, "INCR swept:stored").await;
             sleep(Duration::from_millis(100)).await;
         }
         fleet.memory.set_fault(Some(Fault::Down));
-        exec(&holder, "SET unstored 1").await;
+        exec(&holder, "SET swept:unstored 1").await;
         let other = Box::pin(fleet.world.start((2, 0))).await;
         sleep(Duration::from_millis(100) * tenths).await;
         let has_copy = other.consensus().session().is_some();
@@ -215,7 +306,7 @@ async fn a_successor_in_the_holders_place_loses_nothing_that_another_node_has() 
         let nodes = [Box::pin(fleet.world.start((1, 0))).await, other];
         until_one_cluster(&nodes).await;
         let expected = Reply::Integer(has_copy.into());
-        assert_eq!(exec(&nodes[0], "EXISTS unstored").await, expected, "{tenths}");
+        assert_eq!(exec(&nodes[0], "EXISTS swept:unstored").await, expected, "{tenths}");
     }
 }
 
@@ -225,7 +316,7 @@ async fn every_node_waits_for_a_slow_store_and_none_for_one_that_is_down() {
     let fleet = setup(&[(1, 0), (1, 1), (1, 2), (1, 3)]).await;
     let reads = |node: &Node| node.consensus().store_status().unwrap().reads;
     for (number, node) in fleet.nodes.iter().enumerate() {
-        let claim = node.claim(number.to_string().as_bytes()).await.unwrap().unwrap();
+        let claim = room_claim(node, &number.to_string()).await;
         fleet.memory.set_fault(Some(Fault::Slow(Duration::from_secs(6))));
         claim.save("slow".into()).await.unwrap();
         assert!(matches!(node.durable().await, Err(DurableError::NotStored(_))));
@@ -248,7 +339,7 @@ async fn every_node_waits_for_a_slow_store_and_none_for_one_that_is_down() {
 async fn a_slow_upload_leads_to_no_further_refusal_of_a_store_that_limits_rewrites() {
     let fleet = setup(&[(1, 0)]).await;
     fleet.memory.limit_rewrites(Duration::from_secs(1));
-    let claim = fleet.nodes[0].claim(b"room").await.unwrap().unwrap();
+    let claim = room_claim(&fleet.nodes[0], "room").await;
     let mut refusals = Vec::new();
     for number in 0..40 {
         let millis = if number % 10 == 4 { 900 } else { 30 };
@@ -360,7 +451,7 @@ async fn a_wait_for_a_slow_store_outlasts_an_election() {
         let is_leader = |node: &Node| node.status().raft.role == Role::Leader;
         let leader = fleet.nodes.iter().position(is_leader).unwrap();
         let node = &fleet.nodes[(leader + survivor) % 3];
-        let claim = node.claim(b"room").await.unwrap().unwrap();
+        let claim = room_claim(node, "room").await;
         fleet.memory.set_fault(Some(Fault::Slow(Duration::from_secs(3))));
         claim.save("prize".into()).await.unwrap();
         fleet.world.kill(&fleet.nodes[leader]).await;
