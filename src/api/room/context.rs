@@ -257,9 +257,8 @@ impl<R: Room> Context<R> {
     /// Saves the room after this event. The event's outputs and all later events wait for the save,
     /// so a crash cannot undo what a player has seen of it.
     ///
-    /// On a single machine with a store, they also wait for an upload, even a slow one, so do not
-    /// call this on every tick. The room plays on without the upload, and the node logs a warning,
-    /// after 5 s if requests to the store fail, and otherwise after two minutes.
+    /// On a single machine with a store, they also wait for an upload, so do not call this on every
+    /// tick. While that store is down, the room stands still.
     pub const fn save(&mut self) {
         self.core.needs_durable_save = true;
         self.core.is_held = true;

@@ -30,7 +30,7 @@ pub(super) async fn create(
     if kind.exists(id).await? && !vacate(kind, id).await? {
         return Ok(false);
     }
-    let claim = kind.node.claim_keeping(&kind.claim_name(id), Claim::KEEP).await?;
+    let claim = kind.node.take_claim(&kind.claim_name(id), Claim::KEEP_FOR_EVER, true).await?;
     let Some(claim) = claim.filter(|claim| is_free(claim.saved())) else { return Ok(false) };
     let save = Save::of_new_room(&kind.rules, state, filter).encode();
     let mut offer = Offer { id, save, is_stored: false };
@@ -90,7 +90,9 @@ pub(super) async fn discard(kind: &Kind, id: &str) -> Result<bool> {
     if listing::find(kind, id).await?.is_some() {
         return Ok(false);
     }
-    let Some(claim) = kind.node.claim_keeping(&kind.claim_name(id), Claim::KEEP).await? else {
+    let Some(claim) =
+        kind.node.take_claim(&kind.claim_name(id), Claim::KEEP_FOR_EVER, true).await?
+    else {
         return Ok(false);
     };
     claim.finish().await?;

@@ -58,6 +58,7 @@ impl Finished {
     pub(super) async fn see_off(mut self) {
         let core = self.0.core();
         core.is_held = false;
+        core.hold.release(core.last_output);
         core.seats.iter_mut().for_each(RoomSeat::confirm_all);
         let serve = poll_fn(|context| {
             core.exchange(context, core.clock.now());
@@ -122,7 +123,7 @@ impl Runner {
         let core = self.game.core();
         for seat in &mut core.seats {
             seat.confirm_save();
-            seat.redirect(successor.as_ref().map(Successor::node), core.clock);
+            seat.redirect(successor.as_ref().map(Successor::node), core.clock, core.hold.limit());
         }
         if let Some(successor) = successor {
             let _is_left_to_recovery = successor.start(&self.path, Notice::Moved).await.is_err();

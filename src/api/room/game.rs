@@ -68,6 +68,14 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// If this is set, the room plays on without saves. Another host may restore it meanwhile. That
     /// second copy is the one that lasts, so the progress of the first is then lost.
     const PLAYS_WHEN_CUT_OFF: bool = false;
+    /// Whether the room's outputs wait until a save has them, so that a crash undoes nothing that a
+    /// player has seen. That takes a write, and on a single machine with a store an upload. While
+    /// the room cannot be saved or that store is down, its players get nothing.
+    ///
+    /// With the default, `None`, they wait unless the room has a game loop or plays on when it is
+    /// cut off. A loop is a timer from `Context::every` that fires at least four times a second.
+    /// Set `Some(false)` for a real-time room without one, such as a relay.
+    const HOLD_OUTPUT: Option<bool> = None;
     /// Whether timers keep their deadlines while no process runs the room. By default they stand
     /// still, so that no player loses on time during a restart.
     ///

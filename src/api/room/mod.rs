@@ -65,9 +65,11 @@
 //! save, and the room gets `Event::Restored`. Seats in the surviving processes resend the inputs
 //! that came after that save, so each input affects the room's state once.
 //!
-//! **The events since the save therefore run a second time.** Their outputs, and any calls to other
-//! systems, are repeated too. Send the full state to the players in `Restored`, or call
-//! `Context::save` in events that must not be undone.
+//! **The events since the save therefore run a second time**, with any calls to other systems. A
+//! room without a game loop holds its outputs until a save has them, so its players have seen
+//! nothing of those events; see `Room::HOLD_OUTPUT`. In other rooms, the outputs are repeated too.
+//! Send the full state to the players in `Restored`, or call `Context::save` in events that must
+//! not be undone.
 //!
 //! The resent inputs keep their order across the seats, and the ticks and timers between them run
 //! again too. An input is placed by the time at which it was sent, so it can land one tick off. To
@@ -164,13 +166,14 @@
 //! - **A state that cannot be saved**, because it is too large or cannot be read back, is reported
 //!   by the log and the status page. The room keeps its last good save, and a deploy resets it to
 //!   that. It fails, as described above, as soon as a new save is required: when you call
-//!   `Context::save`, when a player joins or leaves, or after 512 KiB of inputs. If the cluster's
-//!   memory is full, the room first waits about 10 s for space. A room can always finish.
+//!   `Context::save`, when it holds an output, when a player joins or leaves, or after 512 KiB of
+//!   inputs. If the cluster's memory is full, the room first waits about 10 s for space. A room can
+//!   always finish.
 //!
 //! # Storage
 //!
-//! A room is stored as the claim `room:KIND/ID`, so its save is deleted after an hour without a
-//! host. quorate also uses the keys `quorate:rooms`, `quorate:hosts:KIND`, `quorate:releases:KIND`
+//! A room is stored as the claim `room:KIND/ID`, whose save stays until the room finishes or you
+//! discard it. quorate also uses the keys `quorate:rooms`, `quorate:hosts:KIND`, `quorate:releases:KIND`
 //! and `quorate:open:KIND:*`, and recreates them within seconds of a flush. The keys
 //! `quorate:matched:KIND:*` and `quorate:overtaken:*` expire by themselves. Matchmaking holds the
 //! claims `quorate:matchmaker:KIND:*`.
@@ -209,6 +212,7 @@ mod failure;
 mod fields;
 mod game;
 mod handle;
+mod hold;
 mod host;
 mod host_shared;
 mod inbox;

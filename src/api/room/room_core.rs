@@ -12,6 +12,7 @@ use bytes::Bytes;
 use quorate_base::ordered::{OrdMap, OrdSet};
 use tokio::time::Instant;
 
+use super::hold::Hold;
 use super::host_shared::HostShared;
 use super::inbox::{Inbox, Post};
 use super::reconnect_wait::ReconnectWait;
@@ -24,6 +25,9 @@ use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, OutputId, check_mess
 use super::work::Work;
 use crate::api::{Error, ErrorKind, Result};
 use crate::node::Node;
+
+/// A timer that repeats at least this often is a game loop.
+const LOOP_PERIOD_MAX: Duration = Duration::from_millis(250);
 
 /// The cluster's Unix time, read once and continued by the monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +95,7 @@ pub(super) struct RoomCore {
     /// The events at which the game has panicked, and why. A seat ends when it gets there again.
     pub(super) barred: VecDeque<(Sender, String)>,
     pub(super) last_output: OutputId,
+    pub(super) hold: Hold,
     /// Whether events and outputs wait for a save that the game has asked for.
     pub(super) is_held: bool,
     /// Whether the game has asked for that save, so that it must survive the loss of this machine.
@@ -101,8 +106,8 @@ pub(super) struct RoomCore {
     /// Whether a seat has joined or ended, or the lock has changed, since the last save began.
     pub(super) has_seat_change: bool,
     pub(super) unsaved_input_cost: usize,
-    /// Whether the present event has sent something.
-    has_output: bool,
+    /// The last output before the present event, if that has sent something.
+    before_event: Option<OutputId>,
 }
 
 impl RoomCore {
@@ -118,6 +123,8 @@ impl RoomCore {
         let now = clock.now();
         let work = Work::interrupted(std::mem::take(&mut save.annex.work));
         let restore = |seat| RoomSeat::restore(seat, &save.outputs, &save.annex, now);
+        let hold =
+            if save.annex.holds_outputs { Hold::of_save(last_output) } else { Hold::default() };
         Self {
             node: shared.kind.node.clone(),
             shared,
@@ -139,13 +146,14 @@ impl RoomCore {
             options: None,
             barred: VecDeque::new(),
             last_output,
+            hold,
             is_held: false,
             needs_durable_save: false,
             is_last_event: false,
             is_finished: save.is_finished,
             has_seat_change: false,
             unsaved_input_cost: 0,
-            has_output: false,
+            before_event: None,
         }
     }
 
@@ -154,8 +162,11 @@ impl RoomCore {
     }
 
     /// Returns `true` if the game or a seat waits for a save, or soon will for lack of space.
-    pub(super) const fn needs_save(&self) -> bool {
-        self.is_held || self.has_seat_change || self.unsaved_input_cost > BACKLOG_MAX / 2
+    pub(super) fn needs_save(&self) -> bool {
+        self.is_held
+            || self.hold.needs_save()
+            || self.has_seat_change
+            || self.unsaved_input_cost > BACKLOG_MAX / 2
     }
 
     pub(super) fn begin_save(&mut self, state: Bytes) -> Save {
@@ -164,6 +175,7 @@ impl RoomCore {
         self.stamp();
         self.annex.resending =
             self.seats.iter().filter(|it| it.resends).map(|it| it.seat).collect();
+        self.annex.holds_outputs = self.hold.is_active() || self.needs_durable_save;
         let mut outputs = OrdMap::new();
         let joined = self.seats.iter_mut().filter(|seat| seat.has_joined);
         Save {
@@ -205,8 +217,8 @@ impl RoomCore {
             let text = format!("one event can send a player at most {BURST_MAX} bytes");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
+        self.before_event.get_or_insert(self.last_output);
         self.last_output.1 += 1;
-        self.has_output = true;
         self.count_replayed_output(cost(&output));
         let is_replay = self.is_replaying();
         for index in 0..self.seats.len() {
@@ -230,16 +242,22 @@ impl RoomCore {
         if self.is_finished {
             self.work.detach();
         }
-        if self.has_output {
-            self.seats.iter_mut().for_each(|seat| seat.burst = 0);
+        let Some(before) = self.before_event.take() else { return false };
+        self.seats.iter_mut().for_each(|seat| seat.burst = 0);
+        if self.needs_durable_save || self.rules().hold_output.unwrap_or_else(|| !self.has_loop()) {
+            self.hold.add(before, self.last_output);
         }
-        std::mem::take(&mut self.has_output)
+        true
+    }
+
+    fn has_loop(&self) -> bool {
+        self.timers.values().any(|timer| timer.period.is_some_and(|it| it <= LOOP_PERIOD_MAX))
     }
 
     /// Sends the outputs to the seats, unless they wait for a save.
     pub(super) fn flush(&mut self) {
         if !self.is_held {
-            room_seat::flush(&mut self.seats, self.clock);
+            room_seat::flush(&mut self.seats, self.clock, self.hold.limit());
         }
     }
 

@@ -305,8 +305,13 @@ impl RoomSeat {
     }
 
     /// Points the seat to the room's next owner. A seat that misses this looks the owner up.
-    pub(super) fn redirect(&mut self, successor: Option<NodeId>, clock: RoomClock) {
-        flush(std::slice::from_mut(self), clock);
+    pub(super) fn redirect(
+        &mut self,
+        successor: Option<NodeId>,
+        clock: RoomClock,
+        limit: OutputId,
+    ) {
+        flush(std::slice::from_mut(self), clock, limit);
         let Some(Connection { port, .. }) = self.connection.take() else { return };
         port.send(successor.map_or(ToSeat::Saved(self.progress.handled), ToSeat::Moved));
     }
@@ -439,11 +444,11 @@ impl RoomSeat {
         }
     }
 
-    /// Returns the next output to send, and its port.
-    fn unsent(&self) -> Option<(OutputId, &Bytes, &SeatPort)> {
+    /// Returns the next output to send, unless it comes after `limit`, and its port.
+    fn unsent(&self, limit: OutputId) -> Option<(OutputId, &Bytes, &SeatPort)> {
         let connection = self.connection.as_ref()?;
         let (id, output) = self.outputs.get(connection.written)?;
-        connection.told.is_some().then_some((*id, output, &connection.port))
+        (connection.told.is_some() && *id <= limit).then_some((*id, output, &connection.port))
     }
 
     const fn mark_sent(&mut self) {
@@ -452,8 +457,8 @@ impl RoomSeat {
         }
     }
 
-    fn send_local_outputs(&mut self) {
-        while let Some((id, output, port @ SeatPort::Local(..))) = self.unsent() {
+    fn send_local_outputs(&mut self, limit: OutputId) {
+        while let Some((id, output, port @ SeatPort::Local(..))) = self.unsent(limit) {
             if port.send(ToSeat::Output(id, output.clone())) {
                 self.confirm_outputs(id);
             } else {
@@ -464,7 +469,7 @@ impl RoomSeat {
 
     /// Returns the seat's channel, and counts the output `id` as sent, if that is next on `trunk`.
     fn share_output(&mut self, id: OutputId, trunk: &Arc<Trunk>) -> Option<u64> {
-        let (next, _, SeatPort::Remote(own, channel)) = self.unsent()? else { return None };
+        let (next, _, SeatPort::Remote(own, channel)) = self.unsent(id)? else { return None };
         let channel = (next == id && Arc::ptr_eq(own, trunk)).then_some(*channel)?;
         self.mark_sent();
         Some(channel)
@@ -474,7 +479,7 @@ impl RoomSeat {
     fn send_progress(&mut self) {
         self.has_news = false;
         let (Some(connection), Some(saved)) = (&mut self.connection, &self.saved) else { return };
-        let Connection { port, is_legacy, told, is_told_of_successor, .. } = connection;
+        let Connection { port, is_legacy, told, is_told_of_successor, written, .. } = connection;
         let Some(told) = told else { return };
         if told.handled < saved.handled {
             port.send(ToSeat::Saved(saved.handled));
@@ -483,30 +488,36 @@ impl RoomSeat {
             *is_told_of_successor = true;
             port.send(ToSeat::Replaced);
         }
+        told.handled = saved.handled;
         if let (None, Some(ending)) = (&told.ending, &saved.ending) {
-            port.send(ToSeat::End(ending.clone()));
+            // The end comes after the outputs that are withheld.
+            self.has_news = *written < self.outputs.len();
+            if !self.has_news {
+                port.send(ToSeat::End(ending.clone()));
+                told.ending = Some(ending.clone());
+            }
         }
-        told.clone_from(saved);
     }
 }
 
-/// Sends the seats what is due. An output crosses each trunk once, however many seats get it.
-pub(super) fn flush(seats: &mut [RoomSeat], clock: RoomClock) {
+/// Sends the seats what is due, up to the output `limit`. An output crosses each trunk once, however
+/// many seats get it.
+pub(super) fn flush(seats: &mut [RoomSeat], clock: RoomClock, limit: OutputId) {
     let mut has_more = false;
     for seat in &mut *seats {
         if seat.has_news {
             seat.send_welcome(clock);
         }
-        seat.send_local_outputs();
-        has_more |= seat.has_news || seat.unsent().is_some();
+        seat.send_local_outputs(limit);
+        has_more |= seat.has_news || seat.unsent(limit).is_some();
     }
     if !has_more {
         return;
     }
-    while let Some(oldest) = seats.iter().filter_map(|seat| Some(seat.unsent()?.0)).min() {
+    while let Some(oldest) = seats.iter().filter_map(|seat| Some(seat.unsent(limit)?.0)).min() {
         let mut rest = &mut *seats;
         while let Some((seat, others)) = rest.split_first_mut() {
-            if let Some((id, output, SeatPort::Remote(trunk, channel))) = seat.unsent()
+            if let Some((id, output, SeatPort::Remote(trunk, channel))) = seat.unsent(limit)
                 && id == oldest
             {
                 let first = (*channel, Frame::ToSeat(ToSeat::Output(id, output.clone())));

@@ -119,6 +119,7 @@ pub(super) struct Rules {
     pub(super) auto_dispose: Option<Duration>,
     pub(super) max_clients: usize,
     pub(super) plays_when_cut_off: bool,
+    pub(super) hold_output: Option<bool>,
     pub(super) timers_run_while_down: bool,
     pub(super) version: u32,
     /// Is the same in all processes that run the same program, and differs otherwise.
@@ -148,6 +149,7 @@ impl Rules {
             auto_dispose: R::AUTO_DISPOSE,
             max_clients: R::MAX_CLIENTS.min(SEATS_MAX),
             plays_when_cut_off: R::PLAYS_WHEN_CUT_OFF,
+            hold_output: R::HOLD_OUTPUT.or(R::PLAYS_WHEN_CUT_OFF.then_some(false)),
             timers_run_while_down: R::TIMERS_RUN_WHILE_DOWN,
             version: R::VERSION,
             release: identify_release(type_name::<R>(), R::VERSION),

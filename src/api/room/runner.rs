@@ -102,11 +102,9 @@ impl Runner {
         let kind = Arc::clone(&shared.kind);
         let path = kind.path(id);
         let is_move = arrival != Notice::Created;
-        let claim = kind.node.take_claim(&kind.claim_name(id), Claim::KEEP, is_move).await?;
+        let claim =
+            kind.node.take_claim(&kind.claim_name(id), Claim::KEEP_FOR_EVER, is_move).await?;
         let claim = Arc::new(claim.ok_or_else(|| refused("another process has taken the room"))?);
-        if claim.is_given_up() {
-            tracing::error!(room = path, "a room is given up: each process that took it died");
-        }
         let mut stored = claim.saved().ok_or_else(|| refused("the room is gone"))?.clone();
         let mut save = Save::decode(&stored)?;
         let is_created = !is_move && save.is_new();
@@ -114,6 +112,16 @@ impl Runner {
         let is_behind = arrival != Notice::Moved || save.notices.contains(&Notice::Restored);
         let is_restored = is_behind && !is_created;
         let suspicion = crash_marker::judge(&kind, &mut save, &path, clock.now()).await;
+        if claim.is_given_up() {
+            // The last hosts may have died for another reason, so a release gets a second chance.
+            let (release, history) = (kind.rules.release, &mut save.annex.history);
+            let reason = "each process that took it has died";
+            tracing::error!(room = path, reason, "a room has failed; its last save remains");
+            history.record(release, clock.now(), history.count(release) > 0, reason);
+            stored = save.encode();
+            save = Save::decode(&stored)?;
+            claim.save(stored.clone()).await?;
+        }
         let verdict = save.annex.history.check(kind.rules.release, shared.started);
         if suspicion == Suspicion::Marked {
             stored = save.encode();

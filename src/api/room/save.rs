@@ -81,6 +81,9 @@ pub(super) struct Annex {
     /// When a process that stays has handed the room over through the store, if it had players.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) handed_over_at: Option<Duration>,
+    /// Whether the outputs must not be sent before this save would survive the loss of a machine.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) holds_outputs: bool,
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

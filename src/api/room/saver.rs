@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_base::ids::FormationId;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-use tokio::time::timeout_at;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{sleep, timeout_at};
 
 use super::failure::{History, PROBATION};
 use super::fields;
@@ -27,10 +28,12 @@ use super::room_core::RoomCore;
 use super::room_seat::RoomSeat;
 use super::rules::Game;
 use super::save::Save;
+use super::wire::OutputId;
 use crate::api::{Error, ErrorKind, Result};
-use crate::node::{Claim, ClaimError, DurableError};
+use crate::node::{Claim, DurableError, Node};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+const UPLOAD_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a room waits for a save that a full cluster refuses.
 const FULL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -38,6 +41,7 @@ const FULL_TIMEOUT: Duration = Duration::from_secs(10);
 struct Written {
     /// The encoded save, if one was due.
     saved: Option<Result<Bytes>>,
+    since: FormationId,
     /// Whether the save began after the game asked for one.
     ends_hold: bool,
     /// Whether the game or a seat waits for the save.
@@ -48,16 +52,27 @@ struct Written {
 }
 
 /// Returns `save` once the room may go on.
-async fn write_save(kind: &Kind, claim: &Claim, save: Bytes, is_durable: bool) -> Result<Bytes> {
-    let consensus = kind.node.consensus();
-    // Read first, because a recovery right after the save could undo it.
-    let since = is_durable.then(|| consensus.serving_formation());
+async fn write_save(
+    kind: &Kind,
+    claim: &Claim,
+    save: Bytes,
+    durable_since: Option<FormationId>,
+) -> Result<Bytes> {
     claim.save(save.clone()).await?;
-    let Some(since) = since else { return Ok(save) };
-    match consensus.await_slow_upload(since).boxed().await {
-        // An outage of the store must not stop the match. The node has logged it.
-        Ok(()) | Err(DurableError::NotStored(_)) => Ok(save),
-        Err(error) => Err(ClaimError::NotDurable(error).into()),
+    if let Some(since) = durable_since {
+        await_upload(&kind.node, claim, since).await?;
+    }
+    Ok(save)
+}
+
+/// Waits until the saves so far would survive the loss of this machine, also while the store is down.
+async fn await_upload(node: &Node, claim: &Claim, since: FormationId) -> Result<()> {
+    loop {
+        match node.consensus().await_slow_upload(since).await {
+            // The node logs why.
+            Err(DurableError::NotStored(_)) if !claim.is_lost() => sleep(UPLOAD_RETRY_DELAY).await,
+            outcome => return Ok(outcome?),
+        }
     }
 }
 
@@ -72,6 +87,10 @@ pub(super) struct Saver {
     /// After a failure, no write begins before this time.
     retry_at: Duration,
     write: Option<JoinHandle<Written>>,
+    /// The wait for an upload, which gives the last of the held outputs that are then safe.
+    upload: JoinSet<Option<OutputId>>,
+    /// The formation in which the last save began that has succeeded.
+    saved_in: FormationId,
     /// Dropping this ends the wait of that write for the saves of other rooms.
     batching: Option<oneshot::Sender<()>>,
     /// Whether an event has come since the last save began.
@@ -87,6 +106,7 @@ pub(super) struct Saver {
 impl Saver {
     pub(super) fn new(kind: Arc<Kind>, claim: Arc<Claim>, stored: Bytes, now: Duration) -> Self {
         Self {
+            saved_in: kind.node.serving_formation(),
             kind,
             claim,
             stored,
@@ -94,6 +114,7 @@ impl Saver {
             save_at: None,
             retry_at: Duration::ZERO,
             write: None,
+            upload: JoinSet::new(),
             batching: None,
             is_dirty: false,
             listed: None,
@@ -174,7 +195,9 @@ impl Saver {
         let entry = Entry::of(core, failure.or_else(|| self.move_failure.clone()));
         let id = core.id.clone();
         let ends_hold = core.is_held;
-        let is_durable = core.needs_durable_save;
+        // Read first, because a recovery right after the save could undo it.
+        let since = core.node.serving_formation();
+        let durable_since = core.needs_durable_save.then_some(since);
         let is_awaited = core.needs_save();
         let input_cost = core.unsaved_input_cost;
         let beat = (!is_awaited && self.listed.is_some()).then(|| core.shared.next_save_beat());
@@ -184,6 +207,7 @@ impl Saver {
         if core.needs_save() || self.save_at.is_some_and(|time| time <= now) {
             self.save_at = core.next_stamp(now);
             self.is_dirty = false;
+            core.hold.begin_save(core.last_output);
             snapshot = Some(self.snapshot(game).map(Save::encode));
         }
         let before = self.listed.clone();
@@ -194,7 +218,7 @@ impl Saver {
                 let _is_hurried = timeout_at(beat, hurried).await.is_ok();
             }
             let saved = match snapshot {
-                Some(Ok(save)) => Some(write_save(&kind, &claim, save, is_durable).await),
+                Some(Ok(save)) => Some(write_save(&kind, &claim, save, durable_since).await),
                 unsaved => unsaved,
             };
             let listed = match entry {
@@ -203,7 +227,7 @@ impl Saver {
                 }
                 entry => entry,
             };
-            Written { saved, ends_hold, is_awaited, input_cost, listed }
+            Written { saved, since, ends_hold, is_awaited, input_cost, listed }
         }));
     }
 
@@ -216,18 +240,43 @@ impl Saver {
         if core.needs_save() {
             self.hurry();
         }
-        let Some(write) = &mut self.write else { return Poll::Ready(()) };
-        let written = std::task::ready!(write.poll_unpin(context));
-        self.write = None;
-        // The task is cancelled only when the runtime shuts down.
-        if let Ok(written) = written {
-            self.end_write(written, core);
+        if let Some(write) = &mut self.write
+            && let Poll::Ready(written) = write.poll_unpin(context)
+        {
+            self.write = None;
+            // The task is cancelled only when the runtime shuts down.
+            if let Ok(written) = written {
+                self.end_write(written, core);
+            }
         }
-        Poll::Ready(())
+        self.release_outputs(context, core);
+        if self.write.is_some() { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    /// Releases the held outputs whose save is safe. Joins and later saves do not wait for that.
+    fn release_outputs(&mut self, context: &mut Context<'_>, core: &mut RoomCore) {
+        while let Some(last) = core.hold.awaits_upload() {
+            if !core.node.needs_upload() {
+                self.upload = JoinSet::new();
+                return core.hold.release(last);
+            }
+            if self.upload.is_empty() {
+                let (node, claim) = (core.node.clone(), Arc::clone(&self.claim));
+                let since = self.saved_in;
+                let upload =
+                    async move { await_upload(&node, &claim, since).await.ok().map(|()| last) };
+                self.upload.spawn(core.node.task("upload of a room").watch(upload));
+            }
+            match self.upload.poll_join_next(context) {
+                Poll::Ready(Some(Ok(Some(safe)))) => core.hold.release(safe),
+                Poll::Ready(_) => core.hold.forget_saves(),
+                Poll::Pending => return,
+            }
+        }
     }
 
     fn end_write(&mut self, written: Written, core: &mut RoomCore) {
-        let Written { saved, ends_hold, is_awaited, input_cost, listed } = written;
+        let Written { saved, since, ends_hold, is_awaited, input_cost, listed } = written;
         let now = core.clock.now();
         let room = || self.kind.path(&core.id);
         if let Err(error) = &listed {
@@ -237,8 +286,12 @@ impl Saver {
         self.listed = listed.ok();
         match saved {
             Some(Ok(save)) => {
-                self.stored = save;
+                (self.stored, self.saved_in) = (save, since);
                 core.seats.iter_mut().for_each(RoomSeat::confirm_save);
+                core.hold.end_save(true);
+                if ends_hold && core.needs_durable_save {
+                    core.hold.release(core.last_output);
+                }
                 core.is_held &= !ends_hold;
                 core.needs_durable_save &= !ends_hold;
                 self.gives_up_at = None;
@@ -247,6 +300,7 @@ impl Saver {
                 }
             }
             Some(Err(error)) => {
+                core.hold.end_save(false);
                 if self.save_failure.is_none() {
                     tracing::warn!(room = room(), %error, "a room is not saved");
                 }

@@ -5,6 +5,7 @@ mod calls;
 mod commands;
 mod messages;
 mod release;
+mod store;
 mod tick;
 
 use std::time::Duration;

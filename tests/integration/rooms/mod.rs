@@ -3,6 +3,7 @@
 mod bugs;
 mod counter;
 mod faults;
+mod holding;
 mod hosting;
 mod matchmaking;
 mod moves;
