@@ -55,6 +55,14 @@ impl History {
         self.crash_marker = None;
     }
 
+    /// Records that five hosts in a row have died before they could save the room. They may have
+    /// died for another reason, so a release gets a second chance.
+    pub(super) fn record_given_up(&mut self, release: u64, at: Duration, room: &str) {
+        let reason = "each process that took it has died";
+        tracing::error!(room, reason, "a room has failed; its last save remains");
+        self.record(release, at, self.count(release) > 0, reason);
+    }
+
     pub(super) const fn note_restore(&mut self, is_repeated: bool, now: Duration) {
         self.restored_at = Some(now);
         self.is_repeated = is_repeated;

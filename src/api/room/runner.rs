@@ -113,11 +113,7 @@ impl Runner {
         let is_restored = is_behind && !is_created;
         let suspicion = crash_marker::judge(&kind, &mut save, &path, clock.now()).await;
         if claim.is_given_up() {
-            // The last hosts may have died for another reason, so a release gets a second chance.
-            let (release, history) = (kind.rules.release, &mut save.annex.history);
-            let reason = "each process that took it has died";
-            tracing::error!(room = path, reason, "a room has failed; its last save remains");
-            history.record(release, clock.now(), history.count(release) > 0, reason);
+            save.annex.history.record_given_up(kind.rules.release, clock.now(), &path);
             stored = save.encode();
             save = Save::decode(&stored)?;
             claim.save(stored.clone()).await?;

@@ -148,7 +148,7 @@ async fn a_new_command_raises_the_level_and_an_old_node_is_then_told_why_it_cann
     retire(nodes.remove(0)).await;
     until("voters", || nodes[0].consensus.shared.replica.membership().nodes().count() == 3).await;
     let follower = nodes.iter().find(|node| !leads(node)).unwrap();
-    assert_eq!(run(follower, "QUORATE.UPGRADE").await, Reply::Integer(5));
+    assert_eq!(run(follower, "QUORATE.UPGRADE").await, Reply::Integer(6));
     let late = start_node(&network, 9, supporting(Level::V0_2)).await;
     join(&late, follower).await;
     let reason = late.transport.refusal().unwrap();

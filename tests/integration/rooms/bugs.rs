@@ -181,10 +181,10 @@ async fn a_room_beyond_the_size_limit_ends_its_seats_and_keeps_its_save() {
     run::<Good>(&fleet, 1).await;
     for seat in &mut seats {
         order(seat, Order::AddSaved).await;
-        order(seat, Order::Grow(130 << 10)).await;
+        seat.send(Order::Grow(130 << 10)).await.unwrap();
+        let error = in_time(seat.next()).await.unwrap().expect_err("the answer is never saved");
+        assert!(error.to_string().contains("value_max"), "{error}");
     }
-    seats[0].send(Order::AddSaved).await.unwrap();
-    assert!(failure(&mut seats[0]).await.to_string().contains("value_max"));
     in_time(fleet.stop(0)).await;
     assert_eq!(total(&mut client(&fleet, 2).join("0", "ann").await.unwrap()).await, 1);
 }

@@ -57,6 +57,8 @@ struct Echo {
 impl Room for Echo {
     type Input = String;
     type Output = String;
+    // As in a game with a loop, its players see events that are not saved yet.
+    const HOLD_OUTPUT: Option<bool> = Some(false);
 
     async fn handle(&mut self, room: &mut Context<Self>, event: Event<String>) -> Result<()> {
         let Event::Input(player, input) = event else {

@@ -171,7 +171,8 @@ async fn in_an_outage_no_permanent_write_succeeds_and_matchmaking_goes_on() {
         room_claim(node, "room").await.release(Some("save".into())).await.unwrap();
 
         fleet.memory.set_fault(None);
-        wait_until("the store is back", || node.store_refusal().is_none()).await;
+        let is_back = || fleet.nodes.iter().all(|it| it.store_refusal().is_none());
+        wait_until("the store is back", is_back).await;
         assert_eq!(exec(node, "LPOP jobs").await, Reply::Bulk("a".into()));
         assert_eq!(fleet.stored_reply("LLEN jobs").await, Reply::Integer(1));
     }
