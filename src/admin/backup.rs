@@ -101,7 +101,9 @@ fn download(
     temp_path: &Path,
 ) -> Result<u64, Failure> {
     let mut options = File::options();
-    options.write(true).create(true).truncate(true);
+    // A leftover could have another mode, or be a symlink in a shared folder.
+    let _absent = std::fs::remove_file(temp_path);
+    options.write(true).create_new(true);
     // A backup has all the data that a password protects.
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

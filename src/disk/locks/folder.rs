@@ -111,6 +111,9 @@ impl Folder {
         let path = self.0.join(name);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
+        // Whoever can open the file can hold its lock.
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let file = options.open(&path).map_err(self.io_error())?;
         let lock_result = match share {
             Share::Alone => file.try_lock(),

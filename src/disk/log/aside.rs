@@ -11,7 +11,7 @@ use super::series::{SEGMENTS, SNAPSHOTS, Series, name_is_taken};
 
 /// An empty file that exists while the others are being renamed.
 const MARKER: &str = "yielding";
-const PREFIX: &str = "yielded-";
+pub(super) const PREFIX: &str = "yielded-";
 
 fn series_of(name: &str) -> Option<Series> {
     [SEGMENTS, SNAPSHOTS].into_iter().find(|it| it.number(name).is_some())

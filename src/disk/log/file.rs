@@ -21,7 +21,7 @@ use super::series::SNAPSHOTS;
 
 pub(super) const MAGIC: [u8; 8] = *b"QUORSNAP";
 const VERSION: u32 = 1;
-const TEMP_SUFFIX: &str = ".part";
+pub(super) const TEMP_SUFFIX: &str = ".part";
 const PIECE_HEADER_LEN: usize = 9;
 const FILE_HEADER_LEN: usize = 12;
 /// Maximum length of a piece. Bounds the allocation that a corrupt length can cause.

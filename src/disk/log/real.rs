@@ -1,8 +1,9 @@
 //! A folder of the file system as a disk.
 //!
-//! A lock file keeps other processes from opening the same folder.
+//! A lock file keeps other processes from opening the same folder. Invariant: only their owner can
+//! read the node's files.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +12,8 @@ use quorate_base::ordered::ColdSort;
 use super::disk::{Disk, DiskFile};
 use super::error::Error;
 use super::positioned_io::{read_at, write_all_at};
+#[cfg(unix)]
+use super::series::{SEGMENTS, SNAPSHOTS};
 
 const LOCK_FILE: &str = "lock";
 
@@ -33,22 +36,73 @@ impl RealDisk {
     pub fn open(folder: &Path) -> Result<Self, Error> {
         let path = || folder.display().to_string();
         create_folder(folder, sync).map_err(Error::io(path(), "make the folder"))?;
-        let mut options = OpenOptions::new();
-        let options = options.read(true).write(true).create(true).truncate(false);
-        let lock = options.open(folder.join(LOCK_FILE));
+        let lock = creating().truncate(false).open(folder.join(LOCK_FILE));
         let lock = lock.map_err(Error::io(path(), "open the lock file"))?;
         match lock.try_lock() {
-            Ok(()) => Ok(Self { folder: folder.to_owned(), _lock: lock }),
+            Ok(()) => {
+                #[cfg(unix)]
+                if let Err(error) = make_private(folder) {
+                    tracing::warn!(folder = path(), %error, "other users may be able to read the data");
+                }
+                Ok(Self { folder: folder.to_owned(), _lock: lock })
+            }
             Err(TryLockError::WouldBlock) => Err(Error::InUse { place: path() }),
             Err(TryLockError::Error(error)) => Err(Error::io(path(), "lock the folder")(error)),
         }
     }
 }
 
+/// Returns the options for a file that is created for its owner alone.
+fn creating() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+/// Takes all rights to the node's files from other users. The folder keeps its mode if it has other
+/// files too, because it may be one that others need, such as `/tmp`.
+#[cfg(unix)]
+fn make_private(folder: &Path) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+    const STICKY: u32 = 0o1000;
+    let restrict = |path: &Path| {
+        let mode = fs::metadata(path)?.permissions().mode();
+        if mode & 0o077 != 0 && mode & STICKY == 0 {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077))?;
+        }
+        io::Result::Ok(())
+    };
+    let mut is_shared = false;
+    let mut outcome = Ok(());
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let stem = name.trim_start_matches(super::aside::PREFIX);
+        let stem = stem.trim_end_matches(super::file::TEMP_SUFFIX);
+        let is_own =
+            name == LOCK_FILE || SEGMENTS.number(stem).or(SNAPSHOTS.number(stem)).is_some();
+        if is_own && entry.file_type()?.is_file() {
+            outcome = outcome.and(restrict(&entry.path()));
+        } else {
+            is_shared = true;
+        }
+    }
+    if !is_shared {
+        // The root of a mounted volume often belongs to another user. The files' modes are enough.
+        let _not_owned = restrict(folder);
+    }
+    outcome
+}
+
 /// Creates a folder and its missing ancestors, and syncs their parents to make them durable.
 fn create_folder(folder: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
     let missing = folder.ancestors().take_while(|ancestor| !exists(ancestor)).count();
-    fs::create_dir_all(folder)?;
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(folder)?;
     let parents = folder.ancestors().skip(1);
     let mut parents =
         parents.map(|parent| if parent == Path::new("") { Path::new(".") } else { parent });
@@ -87,9 +141,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        let options = options.read(true).write(true).create(true).truncate(true);
-        Ok(Box::new(RealFile(options.open(self.folder.join(name))?)))
+        Ok(Box::new(RealFile(creating().truncate(true).open(self.folder.join(name))?)))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -173,6 +225,37 @@ impl DiskFile for RealFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn only_the_owner_can_read_new_and_existing_data() {
+        use std::os::unix::fs::PermissionsExt;
+        let temp_dir = tempfile::tempdir().unwrap();
+        let folder = temp_dir.path().join("data");
+        let mode =
+            |name: &str| fs::metadata(folder.join(name)).unwrap().permissions().mode() & 0o777;
+        let open_up = |name: &str| {
+            fs::set_permissions(folder.join(name), fs::Permissions::from_mode(0o755)).unwrap();
+        };
+        let names = [SEGMENTS.name(1), SNAPSHOTS.name(2), format!("yielded-{}", SEGMENTS.name(3))];
+        let disk = RealDisk::open(&folder).unwrap();
+        for name in &names {
+            disk.create(name).unwrap();
+            assert_eq!((mode(""), mode(name)), (0o700, 0o600));
+            open_up(name);
+        }
+        drop(disk);
+        let reopen = || {
+            open_up("");
+            make_private(&folder).unwrap();
+        };
+        reopen();
+        assert_eq!((mode(""), names.map(|name| mode(&name))), (0o700, [0o700; 3]));
+        fs::write(folder.join("notes"), "the user's").unwrap();
+        open_up("notes");
+        reopen();
+        assert_eq!((mode(""), mode("notes")), (0o755, 0o755));
+    }
 
     #[test]
     fn the_name_of_each_new_folder_is_synced() {

@@ -2,7 +2,8 @@
 //!
 //! Each write is synced to disk, except that on Windows a power cut can undo the last ones. The
 //! file system must rename files atomically, and show each change to all nodes at once, which NFS
-//! with its default caching does not. All nodes must run as the same user.
+//! with its default caching does not. All nodes must run as the same user, since only the owner
+//! can read an object.
 //!
 //! A stopped process would keep a file lock for ever, so writers use a lock that can be revoked:
 //!
@@ -181,7 +182,11 @@ impl<'a> Writer<'a> {
             }
         }
         if let Some(bytes) = self.bytes {
-            let mut file = File::create_new(own.join(&self.id).join("object"))?;
+            let mut options = File::options();
+            options.write(true).create_new(true);
+            #[cfg(unix)]
+            std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+            let mut file = options.open(own.join(&self.id).join("object"))?;
             file.write_all(bytes)?;
             file.sync_all()?;
         }
