@@ -311,7 +311,7 @@ def restore(fleet):
     fleet.end(pods, True)
     source, fleet.store = fleet.store, f"{fleet.store}/second"
     fleet.file("second").mkdir()
-    output = fleet.command("restore", source)
+    output = fleet.command("restore", "--yes", source)
     assert fleet.start(1)[0].call("GET key") == "1", output
     return output.splitlines()[-1]
 
@@ -361,7 +361,7 @@ def history(fleet):
     assert "300 keys, verified" in fleet.command("backup", "--format=rdb", f"--at={before}", "before.rdb")
     assert "are intact" in fleet.command("doctor", "--verify")
     for moment, count in [(before, "300"), (after, "1")]:
-        output = fleet.command("restore", f"--at={moment}")
+        output = fleet.command("restore", "--yes", f"--at={moment}")
         [pod] = fleet.start(1)
         assert pod.call("DBSIZE") == count and "complete up to" in output.splitlines()[-1], output
         fleet.end([pod], True)

@@ -88,6 +88,10 @@ pub struct Restore {
     /// folder, the file must set `node.data_dir`.
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
+    /// Do not ask before a state is replaced. Without a terminal, a fleet needs this flag, and so
+    /// does a cluster that has a state on this machine
+    #[arg(long)]
+    pub(super) yes: bool,
 }
 
 /// The commands.

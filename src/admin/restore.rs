@@ -7,6 +7,7 @@
 use std::fmt::Display;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use quorate_data::colyseus_keys::warning_of_unseen;
 use quorate_data::keyspace::Keyspace;
@@ -14,9 +15,9 @@ use quorate_data::rdb;
 
 use super::arguments::Restore;
 use super::target::{self, Environment};
-use super::{Failure, answer, runtime};
+use super::{Failure, answer, confirm, runtime};
 use crate::node::Config;
-use crate::node::rendezvous::Options;
+use crate::node::rendezvous::{ClusterDir, Options};
 use crate::node::store::RESTORE_TIME_MARK;
 use crate::server::Ports;
 
@@ -34,7 +35,13 @@ impl Restore {
         config.node.restore = Some(self.source(environment)?);
         let is_durable = config.node.data_dir.is_some();
         let options = self.options(environment, is_durable)?;
-        let name = self.cluster.as_ref().unwrap_or(&config.cluster.id).to_string();
+        let name = self.cluster.as_ref().unwrap_or(&config.cluster.id);
+        let is_fleet = self.url.is_some() || environment.url.is_some();
+        let has_state = |dir: &ClusterDir| dir.is_called(name) && dir.has_records(Duration::MAX);
+        if !self.yes && (is_fleet || environment.root.cluster_dirs().iter().any(has_state)) {
+            confirm("Replace every key of the cluster, on all of its machines?")?;
+        }
+        let name = name.to_string();
         let runtime = runtime()?;
         let started = runtime.block_on(options.start(&name, config));
         let node = started.map_err(|error| Failure::of_meeting(&error))?;
