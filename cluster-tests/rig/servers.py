@@ -3,6 +3,7 @@
 Whatever is started here ends with its `with` block. The logs stay only after a failure.
 """
 
+import base64
 import json
 import os
 import re
@@ -12,6 +13,7 @@ import socket
 import subprocess
 import tempfile
 import time
+import urllib.error
 import urllib.request
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -48,8 +50,16 @@ def free_ports(count, kind=socket.SOCK_STREAM):
 
 
 def request(url, body=None, seconds=10):
-    """Returns the text of a reply with a good status."""
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body, seconds) as reply:
+    """Returns the text of a reply with a good status. Logs in as the node's user if a node asks for that."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        reply = opener.open(url, body, seconds)
+    except urllib.error.HTTPError as refusal:
+        if not (path := refusal.headers["quorate-token-file"]):
+            raise
+        login = base64.b64encode(b":" + Path(path).read_bytes().split()[-1]).decode()
+        reply = opener.open(urllib.request.Request(url, body, {"authorization": f"Basic {login}"}), timeout=seconds)
+    with reply:
         return reply.read().decode()
 
 

@@ -13,7 +13,8 @@
 # /__healthcheck, so use `tcpSocket` for its startup and liveness probes.
 #
 # For Prometheus, set the option `http: "0.0.0.0:7380"`, scrape /metrics on that port of every pod, and load
-# deploy/alerts.yml. Metrics need no password, so keep that port out of the public Service.
+# deploy/alerts.yml. Without a password, the port takes only a pod's IP address as its host name, and shows the addresses
+# of all nodes to whoever reaches it. So keep it out of the public Service.
 #
 # On EKS, a service account's role can replace the bucket's keys. An image of your own needs root certificates, and must
 # set QUORATE_RENDEZVOUS=/data/quorate. Without the store, a replacement of all pods at once loses every key.

@@ -2,6 +2,7 @@
 #   sh deploy/secrets.sh && kubectl create secret generic quorate --from-file=deploy/secrets && kubectl apply -f deploy/kubernetes/quorate.yaml
 # Set `image` to the name under which you have pushed the image of deploy/Containerfile.
 # Redis clients use the service `quorate`, port 6379. The page: kubectl port-forward quorate-0 7380, then http://localhost:7380
+# The page and /metrics need the password in deploy/secrets/page. Give it to Prometheus as `basic_auth`, with any user name.
 apiVersion: v1
 kind: Service
 metadata:

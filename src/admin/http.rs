@@ -26,11 +26,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The TLS settings and login for an HTTP port.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Credentials {
     tls: Option<TlsClient>,
     /// The value of the `Authorization` header.
     login: Option<String>,
+    /// Whether `Host` says `localhost`, whatever the URL names.
+    hides_host: bool,
 }
 
 impl Credentials {
@@ -112,13 +114,17 @@ fn send(
     if let Some(login) = &credentials.login {
         request = request.header("authorization", login);
     }
+    if credentials.hides_host {
+        request = request.header("host", "localhost");
+    }
     match header {
         Some((name, value)) => agent.run(request.method("POST").header(name, value).body("")?),
         None => agent.run(request.body(())?),
     }
 }
 
-/// Like [`send`], but retries a 401 with the node's token, and fails unless the status is 200.
+/// Like [`send`], but fails unless the status is 200. After a refusal, which has no effect, it tries
+/// without the host's name, and then with the node's token.
 fn send_checked(
     url: &str,
     credentials: &Credentials,
@@ -126,14 +132,20 @@ fn send_checked(
     timeout: Option<Duration>,
 ) -> Result<Response<Body>, Failure> {
     let failed = |error| request_error(url, &error);
-    let mut response = send(url, credentials, header, timeout).map_err(failed)?;
+    let mut credentials = credentials.clone();
+    let mut response = send(url, &credentials, header, timeout).map_err(failed)?;
+    // The port guards against DNS rebinding, which only a browser is open to.
+    let lacks_token = credentials.login.is_none() && !response.headers().contains_key(TOKEN_HEADER);
+    if response.status() == 403 || (response.status() == 401 && lacks_token) {
+        credentials.hides_host = true;
+        response = send(url, &credentials, header, timeout).map_err(failed)?;
+    }
     if response.status() == 401 && credentials.login.is_none() {
         let paths = response.headers().get_all(TOKEN_HEADER);
         let found =
             paths.iter().find_map(|path| token::read(str::from_utf8(path.as_bytes()).ok()?, url));
         if let Some((url, token)) = found {
-            let login = Some(basic("", token.as_bytes()));
-            let credentials = Credentials { tls: credentials.tls.clone(), login };
+            credentials.login = Some(basic("", token.as_bytes()));
             response = send(&url, &credentials, header, timeout).map_err(failed)?;
         }
     }

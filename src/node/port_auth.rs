@@ -38,6 +38,11 @@ impl PortAuth {
         credentials.needs_certificate |= needs_certificate;
     }
 
+    /// Returns `true` if a Redis port is configured with a password.
+    pub(crate) fn has_password(&self) -> bool {
+        self.credentials.lock().password.is_some()
+    }
+
     /// Returns `true` if a client has all rights without a password.
     pub(crate) fn is_open_to_all(&self, has_certificate: bool) -> bool {
         let Some(user) = self.acl.known_user(&DEFAULT) else { return false };

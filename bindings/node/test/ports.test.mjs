@@ -31,7 +31,8 @@ async function redis(address, ...commands) {
   return replies;
 }
 
-const servedBy = async (address) => (await (await fetch(`http://${address}/status`)).json()).node.name;
+const servedBy = async (address, headers) =>
+  (await (await fetch(`http://${address}/status`, { headers })).json()).node.name;
 
 async function listen(t, listener) {
   const server = createServer(listener).listen(0, "127.0.0.1");
@@ -43,7 +44,8 @@ async function listen(t, listener) {
 test("[http] and [resp] in config open their ports, and options go before them", async (t) => {
   const config = '[http]\nlisten = "127.0.0.1:0"\n[resp]\nlisten = "127.0.0.1:0"\npassword = "p"\n';
   const both = await (await start(t, { name: "one", config })).ports.addresses();
-  assert.equal(await servedBy(both.http), "one");
+  assert.equal((await fetch(`http://${both.http}/status`)).status, 401);
+  assert.equal(await servedBy(both.http, { authorization: `Basic ${btoa(":p")}` }), "one");
   assert.deepEqual(await redis(both.redis, "AUTH p", "INCR n"), ["+OK", ":1"]);
   const one = await (await start(t, { config, http: false, redis: true })).ports.addresses();
   assert.equal(one.http, null);

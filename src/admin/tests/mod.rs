@@ -270,7 +270,8 @@ fn restore_replaces_the_state_of_a_stopped_cluster() {
     let machine = Machine::new();
     let file = machine.folder.path().join("backup").display().to_string();
     let restore = |words: String| {
-        let Ok(AnyCommand::Restore(it)) = parse_any(&format!("restore {words}")) else { panic!() };
+        let line = format!("restore --yes {words}");
+        let Ok(AnyCommand::Restore(it)) = parse_any(&line) else { panic!("{line}") };
         it.restore(&machine.environment).unwrap_or_else(|failure| failure.text().to_owned())
     };
     let value_at_next_start = |options| {
@@ -329,6 +330,23 @@ fn backup_over_https_takes_the_token_or_the_password() {
             None => result.unwrap(),
             Some(text) => assert!(result.unwrap_err().text().contains(text), "{text}"),
         }
+    }
+    machine.runtime.block_on(node.leave());
+}
+
+#[test]
+fn backup_from_a_port_without_a_password_takes_the_token() {
+    let machine = Machine::new();
+    let node = machine.start("game", "one", Options::default());
+    machine.runtime.block_on(Ports::default().http(any_port()).open(&node)).unwrap();
+    // The resolver reads `127.1` as an address, but to the port it is a foreign name.
+    let hosts =
+        if cfg!(target_os = "linux") { &["localhost", "127.1"][..] } else { &["localhost"] };
+    for host in hosts {
+        let flags = format!("--http {host}:{}", node.http_address().unwrap().port());
+        assert_eq!(machine.status(&flags)["node"]["name"], "one");
+        let connection = machine.connect(&flags, NodePreference::Any).unwrap();
+        connection.request(Request::Backup).map(drop).unwrap();
     }
     machine.runtime.block_on(node.leave());
 }

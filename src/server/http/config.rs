@@ -14,13 +14,12 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Whether the port is opened. Default true.
     pub enabled: bool,
-    /// The TCP address. Default `127.0.0.1:7380`; port 0 picks a free port. Any client that reaches
-    /// the port can read the names and addresses of all nodes. Only local clients may use
-    /// `POST /recover` and `GET /backup`.
+    /// The TCP address. Default `127.0.0.1:7380`; port 0 picks a free port. Without a password, any
+    /// client that reaches the port can read the names and addresses of all nodes. Only local
+    /// clients with a login may use `POST /recover` and `GET /backup`.
     pub listen: SocketAddr,
-    /// A file with the password that remote clients need for the page; surrounding whitespace is
-    /// trimmed. Default none: remote clients are refused. Local clients need it to see data or to
-    /// change the node.
+    /// A file with the password for everything but `/healthz` and `/readyz`; surrounding whitespace
+    /// is trimmed. Default none: other machines are refused the page.
     pub password_file: Option<PathBuf>,
     /// Maximum number of open connections; further clients wait. Default 64. Higher values use more
     /// memory.

@@ -8,30 +8,30 @@
 //! To open the status page from another machine, set `http.listen` and `http.password_file`, and
 //! log in with that password and any user name. Without TLS, the password is sent unencrypted.
 //!
-//! Requests from the node's own machine need no login, unless the node is *protected*. It is
-//! protected if any of these holds:
+//! A node is *protected* if any of these holds:
 //!
 //! - Its HTTP port or its Redis port has a password. Such a password protects only this node.
 //! - The Redis user `default` needs a password or lacks a permission.
 //! - Its Redis port requires client certificates, and its HTTP port does not.
 //!
-//! | Route | From the machine of a protected node | From other machines |
+//! | Route | Without protection | On a protected node |
 //! |---|---|---|
-//! | `/healthz`, `/readyz`, `/status`, `/metrics` | Open | Open |
-//! | The status page's static files, `/page/cluster`, `/page/history` | Open | The password in `http.password_file` |
-//! | The status page in a browser, `/page/profiles`, `/page/rooms`, `/page/key` | A login | The password in `http.password_file` |
-//! | `/backup`, `/recover`, `/recover/dry-run`, `/follow` | A login | Refused |
+//! | `/healthz`, `/readyz` | Open | Open; with a password, `/readyz` gives no reason |
+//! | `/status`, `/metrics` | Open | A login, if the HTTP port or the Redis port has a password |
+//! | The status page | Only the node's machine | A login; from other machines, only the password in `http.password_file` |
+//! | `/backup`, `/recover`, `/recover/dry-run`, `/follow` | Only the node's machine, with a login | The same |
 //!
 //! A login is HTTP Basic authentication, either with the password in `http.password_file`, or as a
 //! Redis user with all permissions. The rules of Redis users do not limit what the port shows. A
-//! local request without a login must address the machine by its IP address or as `localhost`.
+//! request without a login must address the machine by its IP address or as `localhost`, except for
+//! the two health checks.
 //!
 //! **A reverse proxy on the node's machine must add `X-Forwarded-For`**, or all its requests count
 //! as local. `Forwarded`, `X-Real-IP` and `Via` have the same effect.
 //!
-//! The system user who runs the node needs no password for `quorate backup`, `quorate recover` and
-//! `quorate follow`. Other users pass `--password-file` to the first two, and `--user` if the
-//! password is that of a Redis user.
+//! The system user who runs the node needs no password for the `quorate` commands on its machine,
+//! which log in with a token from a private file. Other users pass `--password-file`, and `--user`
+//! if the password is that of a Redis user.
 //!
 //! # Health checks
 //!
@@ -249,13 +249,16 @@ impl Server {
             let bind_error = |source| Error::Bind { address: config.listen, source };
             let password = page::password(config).map_err(bind_error)?;
             let has_certificate = access.tls.as_ref().is_some_and(Tls::requires_certificate);
-            let complete = move |routes: Router, address| {
+            let complete = move |routes: Router, address: SocketAddr| {
                 let routes = routes
                     .merge(page::router(node.clone(), password.clone()))
                     .merge(backup::router(node.clone()))
                     .merge(follow::router(bridge));
                 let token = Token::new(&node, address)?;
                 let guard = Arc::new(Guard { node, password, has_certificate, token });
+                if !address.ip().is_loopback() && !guard.has_password() {
+                    tracing::warn!(%address, "other machines can read /status and /metrics; set http.password_file");
+                }
                 Ok(routes.route_layer(from_fn_with_state(guard, guard::check)))
             };
             Self::start(task, source, recover, complete, config, &access).await
@@ -274,9 +277,6 @@ impl Server {
         let bind_error = |source| Error::Bind { address: config.listen, source };
         let listener = TcpListener::bind(config.listen).await.map_err(bind_error)?;
         let address = listener.local_addr().map_err(bind_error)?;
-        if !address.ip().is_loopback() {
-            tracing::warn!(%address, "other machines can read /status and /metrics, which ask for no password");
-        }
         let tls = access.server()?;
         let tls_watcher = tls.clone().map(|server| server.watch("http"));
         let bounded =

@@ -19,11 +19,13 @@ const ROOT_RIGHT: &str = "cm9vdDpyaWdodA==";
 const ROOT_WRONG: &str = "cm9vdDp3cm9uZw==";
 const APP_OWN: &str = "YXBwOm93bg==";
 
+const OTHER_HOST: &str = "host: other.example\r\n";
+
 #[derive(Clone, Copy)]
 enum Class {
     Health,
+    Status,
     Page,
-    PageData,
     Operator,
 }
 
@@ -31,15 +33,15 @@ enum Class {
 const ROUTES: [(&str, Class, u16); 18] = [
     ("GET /healthz", Class::Health, 200),
     ("GET /readyz", Class::Health, 200),
-    ("GET /status", Class::Health, 200),
-    ("GET /metrics", Class::Health, 200),
+    ("GET /status", Class::Status, 200),
+    ("GET /metrics", Class::Status, 200),
     ("GET /", Class::Page, 200),
     ("GET /page/page.js", Class::Page, 200),
     ("GET /page/cluster", Class::Page, 200),
     ("GET /page/history", Class::Page, 200),
-    ("GET /page/rooms/0", Class::PageData, 200),
-    ("GET /page/rooms/0/page.js", Class::PageData, 200),
-    ("GET /page/key/k", Class::PageData, 200),
+    ("GET /page/rooms/0", Class::Page, 200),
+    ("GET /page/rooms/0/page.js", Class::Page, 200),
+    ("GET /page/key/k", Class::Page, 200),
     ("GET /backup", Class::Operator, 200),
     ("HEAD /backup", Class::Operator, 200),
     ("GET /backup?format=rdb", Class::Operator, 200),
@@ -50,7 +52,8 @@ const ROUTES: [(&str, Class, u16); 18] = [
 ];
 
 async fn status_of(node: &Node, route: &str, login: &str, header: &str) -> u16 {
-    let mut request = format!("{route} HTTP/1.1\r\nhost: localhost\r\nquorate-recover: yes\r\n");
+    let host = if header.starts_with("host:") { "" } else { "host: localhost\r\n" };
+    let mut request = format!("{route} HTTP/1.1\r\n{host}quorate-recover: yes\r\n");
     if !login.is_empty() {
         request += &format!("authorization: Basic {login}\r\n");
     }
@@ -75,6 +78,7 @@ async fn check(key: &str, contents: &str, right: &str, wrong: &str) {
     assert_eq!(status_of(&node, "GET /", "", "accept: text/html\r\n").await, 401);
     node.ready().await;
     node.acl().subscribe().wait_for(|known| known.is_current).await.unwrap();
+    let has_password = key.ends_with("password_file");
     for login in ["", wrong, right] {
         let node = &node;
         let check_route = |(route, class, admitted): (&'static str, Class, u16)| async move {
@@ -82,8 +86,9 @@ async fn check(key: &str, contents: &str, right: &str, wrong: &str) {
             let remote_page = if key == "http.password_file" { guarded } else { 403 };
             let expected = match class {
                 Class::Health => (admitted, admitted),
-                Class::Page => (admitted, remote_page),
-                Class::PageData => (guarded, remote_page),
+                Class::Status if has_password => (guarded, guarded),
+                Class::Status => (admitted, admitted),
+                Class::Page => (guarded, remote_page),
                 Class::Operator => (guarded, 403),
             };
             let local = status_of(node, route, login, "");
@@ -92,6 +97,10 @@ async fn check(key: &str, contents: &str, right: &str, wrong: &str) {
         };
         join_all(ROUTES.map(check_route)).await;
     }
+    let refused = if has_password { 401 } else { 403 };
+    assert_eq!(status_of(&node, "GET /status", "", OTHER_HOST).await, refused);
+    assert_eq!(status_of(&node, "GET /metrics", right, OTHER_HOST).await, 200);
+    assert_eq!(status_of(&node, "GET /readyz", "", OTHER_HOST).await, 200);
     let other_site = "origin: http://other.example\r\n";
     for (route, ..) in ROUTES.iter().filter(|(_, class, _)| !matches!(class, Class::Health)) {
         assert_eq!(status_of(&node, route, "", other_site).await, 403, "{route}");
@@ -111,4 +120,27 @@ async fn every_route_with_data_needs_the_right_password() {
         check("cluster.users_file", &limited, ROOT_RIGHT, APP_OWN),
     ];
     timeout(Duration::from_secs(60), join_all(checks)).await.unwrap();
+}
+
+#[tokio::test]
+async fn port_without_a_password_refuses_operators_and_foreign_host_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = crate::node::Config::default();
+    config.node.lock_dir = Some(folder.path().to_owned());
+    let node = Node::start(config).await.unwrap();
+    Ports::default().http(SocketAddr::from(([127, 0, 0, 1], 0))).open(&node).await.unwrap();
+    timeout(Duration::from_secs(60), node.ready()).await.unwrap();
+    for (route, class, admitted) in ROUTES {
+        let expected = match class {
+            Class::Health => [admitted; 3],
+            Class::Status => [admitted, admitted, 403],
+            Class::Page => [admitted, 403, 403],
+            Class::Operator => [401, 403, 403],
+        };
+        let headers = ["", "host: 10.0.0.1:7380\r\nvia: a proxy\r\n", OTHER_HOST];
+        let statuses = join_all(headers.map(|header| status_of(&node, route, "", header))).await;
+        assert_eq!(statuses, expected, "{route}");
+    }
+    assert_eq!(status_of(&node, "GET /backup", ANYONE_RIGHT, "").await, 401);
+    node.leave().await;
 }

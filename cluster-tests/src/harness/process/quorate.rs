@@ -312,6 +312,9 @@ pub async fn status(http: SocketAddr) -> Outcome<Value> {
     serde_json::from_str(&body).map_err(|error| Failure::new(format!("/status: {error}: {body}")))
 }
 
+/// The password of the nodes in a private network, as a Basic login. Other nodes ignore it.
+const LOGIN: &str = "Om9ubHkgZm9yIHRlc3RzIG9uIGEgcHJpdmF0ZSBuZXR3b3Jr";
+
 /// Sends a GET request and returns the status code and body.
 ///
 /// # Errors
@@ -319,8 +322,9 @@ pub async fn status(http: SocketAddr) -> Outcome<Value> {
 pub async fn http_get(address: SocketAddr, path: &str) -> Outcome<(u16, String)> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
-        let request =
-            format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        let request = format!(
+            "GET {path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Basic {LOGIN}\r\nConnection: close\r\n\r\n"
+        );
         stream.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;

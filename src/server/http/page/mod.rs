@@ -72,10 +72,6 @@ pub(super) fn router(node: Node, password: Option<Password>) -> Router {
         .layer(map_response(add_security_headers))
 }
 
-pub(super) fn is_asset(path: &str) -> bool {
-    FILES.iter().any(|(file, ..)| path.strip_prefix("/page/") == Some(*file))
-}
-
 /// Returns the page's routes for a server that does its own authentication.
 pub(super) fn without_password(node: Node) -> Router {
     routes(node).layer(map_response(add_security_headers))

@@ -12,7 +12,7 @@ use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::process::{Node, NodeOptions, Process, free_addresses, http_get, wait_for};
 
-/// The Redis port's password, required when it listens beyond loopback.
+/// The Redis port's password, required when it listens beyond loopback. `http_get` sends it too.
 const PASSWORD: &str = "only for tests on a private network";
 
 impl Cluster {

@@ -59,7 +59,6 @@ async fn page_and_its_data_are_served_to_this_machine() {
     }
     assert!(get(&server, "/page/nothing", "Host: localhost").await.0.contains("404"));
     assert!(get(&server, "/", "Host: evil.example").await.0.contains("403"));
-    assert!(get(&server, "/status", "Host: evil.example").await.0.contains("200"));
 
     run(&node, "SET a/b? 1 PX 90000").await;
     run(&node, r#"HSET roomcaches r1 {"roomId":"r1","name":"chess","clients":2,"processId":"p"}"#)
@@ -77,6 +76,18 @@ async fn page_and_its_data_are_served_to_this_machine() {
     assert_eq!(json(&server, "/page/key/r1").await["room"], "one");
     assert!(json(&server, "/page/history").await.is_array());
     node.leave().await;
+}
+
+#[tokio::test]
+async fn readiness_gives_its_reason_only_to_those_who_may_read_the_status() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, server) = open(&folder).await;
+    node.leave().await;
+    for (host, is_hidden) in [("Host: localhost", false), ("Host: evil.example", true)] {
+        let (head, reason) = get(&server, "/readyz", host).await;
+        assert!(head.starts_with("HTTP/1.1 503"), "{head}");
+        assert_eq!(reason.contains("/status has the reason"), is_hidden, "{reason}");
+    }
 }
 
 #[tokio::test]
