@@ -9,8 +9,8 @@
 #
 # To use this for your own game:
 #
-# 1. Copy compose.yaml, compose-deploy.sh, haproxy.cfg and secrets.sh into one folder. Keep secrets/ out of Git and out
-#    of your image.
+# 1. Copy compose.yaml, compose-deploy.sh, haproxy.cfg and secrets.sh into one folder. Add the lines `**/secrets` and
+#    `**/.env` to your .gitignore and your .dockerignore, or `COPY . .` puts the secrets into your image.
 # 2. Point `build` of the service `game` at your Dockerfile; game/Containerfile is an example. The game must listen on
 #    port 2567, and have movable rooms. Like the example, your image must create /data for the game's user, and set
 #    QUORATE_RENDEZVOUS=/data/quorate.

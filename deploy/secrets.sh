@@ -4,7 +4,7 @@
 #   sh deploy/secrets.sh
 #
 # `cluster` is the cluster's secret, and `compose.env` has a QUORATE_URL with it. `redis` and `page` are the passwords
-# of the Redis port and the status page. Keep the folder out of Git and out of your images.
+# of the Redis port and the status page. List the folder in your .gitignore and your .dockerignore.
 set -eu
 mkdir -p "$(dirname "$0")/secrets"
 cd "$(dirname "$0")/secrets"
