@@ -83,8 +83,12 @@ export interface AdapterSettings {
  *
  * ## Failures
  *
- * When a process dies, requests such as `fetchSockets`, and broadcasts with acknowledgements, do not wait for their
- * timeout. As soon as the cluster detects the death, they complete with the answers of the other processes.
+ * When a process dies, requests do not wait for their timeout, but end as soon as the cluster detects the death:
+ *
+ * - A broadcast with acknowledgements fails with the code `GONE` if that process may have had clients that have not
+ *   answered. As after a timeout, the callback also gets the answers so far, and `emitWithAck` has them in
+ *   `error.responses`. The same holds for `serverSideEmit` with an acknowledgement.
+ * - `fetchSockets` returns the sockets of the other processes, as a later call would.
  *
  * A process that is only blocked or stopped does not count as dead for `hangTimeoutMs` (45 s). A request waits for it
  * or times out, and does not succeed without its sockets. A process whose machine is unreachable does count as dead,

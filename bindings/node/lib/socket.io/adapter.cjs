@@ -14,7 +14,12 @@
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
 const { Adapter, ClusterAdapter, MessageType } = require("socket.io-adapter");
 const { checkSocket } = require("../internals/socket.io/check.cjs");
-const { aroundMiddlewares, forgetConnecting } = require("../internals/socket.io/server.cjs");
+const {
+  aroundMiddlewares,
+  currentOutcome,
+  forgetConnecting,
+  letBroadcastsFail,
+} = require("../internals/socket.io/server.cjs");
 const { QuorateError } = require("../error.cjs");
 
 if (!MessageType)
@@ -89,6 +94,7 @@ class QuorateAdapter extends ClusterAdapter {
     this.on("delete-room", (room) => this.isClosed || this.fleet.channels.release(this.channelOf(room)));
     this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, roomText(room), true));
     this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, roomText(room), false));
+    letBroadcastsFail(nsp);
     aroundMiddlewares(nsp, (socket, run, done) => {
       if (nsp.adapter !== this) return run(done);
       const { id } = socket;
@@ -374,26 +380,41 @@ class QuorateAdapter extends ClusterAdapter {
     const successor = this.successorFor(opts);
     if (successor) return successor.broadcastWithAck(packet, opts, countClients, ack);
     // Socket.IO calls `serverCount` next, and expects that many calls of `countClients`. `finish` makes them all when
-    // the request completes, so a server that dies meanwhile causes no timeout.
+    // the request ends.
     const servers = this.fleet.peers.size + 1;
+    const outcome = currentOutcome();
     /** How many acknowledgements each server still owes. @type {Map<string, number>} */
     const owed = new Map();
     let clients = 0;
+    let answers = 0;
+    const take = (/** @type {unknown} */ response) => {
+      if (outcome?.error) return;
+      answers += 1;
+      ack(response);
+    };
     const asked = this.ask(MessageType.BROADCAST, { packet, opts: plain(opts) }, ({ type, data }, uid) => {
       const isAck = type === MessageType.BROADCAST_ACK;
       const left = (owed.get(uid) ?? 0) + (isAck ? -1 : data.clientCount);
       owed.set(uid, left);
       if (isAck) {
         clients += 1;
-        ack(data.packet);
+        take(data.packet);
       }
       return left === 0;
     });
     const finish = () => Array.from({ length: servers }, (_, at) => countClients(at === 0 ? clients : 0));
-    // Socket.IO reports the timeout itself.
-    asked.then(finish, (error) => error.code === "TIMEOUT" || this.fleet.report("a broadcast will time out", error));
+    const fail = (/** @type {any} */ error) => {
+      // Socket.IO reports the timeout itself.
+      if (error.code === "TIMEOUT") return;
+      if (error.code !== "GONE" || !outcome) return this.fleet.report("a broadcast will time out", error);
+      // Socket.IO now takes the answers so far for complete, and its callback gets them with the error.
+      [outcome.error, clients] = [error, answers];
+      this.each({ rooms: opts.rooms }, (socket) => socket.acks.delete(packet.id));
+      finish();
+    };
+    asked.then(finish, fail);
     // This comes last, because it throws if the server's parser refuses the packet.
-    local.broadcastWithAck.call(this, packet, opts, (count) => (clients += count), ack);
+    local.broadcastWithAck.call(this, packet, opts, (count) => (clients += count), take);
   }
 
   async serverCount() {

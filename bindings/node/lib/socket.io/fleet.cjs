@@ -100,6 +100,8 @@ class Fleet {
     this.table = `${this.key}:servers`;
     /** The other servers. @type {Map<string, Peer>} */
     this.peers = new Map();
+    /** Those of them that have announced their close. @type {Set<string>} */
+    this.closedPeers = new Set();
     /** The number of other servers that read the recovery log. */
     this.readers = 0;
     /** Whether this server has called `noteUnlogged` since the last log reader left. Only set without recovery. */
@@ -238,7 +240,8 @@ class Fleet {
     if (this.readers > 0) this.hasNotedUnlogged = false;
     if (this.log && hadOlder !== this.hasOlder(false)) this.noteUnlogged();
     const gone = [...before.keys()].filter((uid) => !peers.has(uid));
-    if (gone.length > 0) this.requests.gone(gone);
+    const lost = gone.filter((uid) => !this.closedPeers.delete(uid));
+    if (gone.length > 0) this.requests.gone(gone, lost);
   }
 
   /**
@@ -505,6 +508,7 @@ class Fleet {
     try {
       if (type === "table") {
         if (data.own) this.setPeers(new Map(this.peers).set(uid, data.own));
+        else if (this.peers.has(uid)) this.closedPeers.add(uid);
         this.staleRows.add(uid);
         this.refresh();
       } else if (type === "tail") {

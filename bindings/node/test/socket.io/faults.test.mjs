@@ -70,8 +70,19 @@ for (const [mode, options] of MODES) {
       await servers[2].run(({ io }) => void io.on("ask", (ack) => ack("server")));
       const ask = () =>
         servers[1].run(({ io }) =>
-          Promise.all([io.to("a").timeout(60_000).emitWithAck("ask"), io.serverSideEmitWithAck("ask")]),
+          Promise.all(
+            [io.to("a").timeout(600_000).emitWithAck("ask"), io.serverSideEmitWithAck("ask")].map((asked) =>
+              asked.then(
+                (answers) => ["complete", answers.sort()],
+                ({ code, responses }) => [code, responses.sort()],
+              ),
+            ),
+          ),
         );
+      const outcomes = (code) => [
+        [code, ids(...others)],
+        [code, ["server"]],
+      ];
       // The victim has confirmed the first requests, and never sees the later ones.
       const confirmed = ask();
       await until("the victim's client is asked", () => silent.got("ask").length > 0);
@@ -81,12 +92,37 @@ for (const [mode, options] of MODES) {
         servers[1].run(async ({ io }) => (await io.fetchSockets()).map(({ id }) => id)),
       ];
       await until("the others are asked again", () => others[1].got("ask").length === 2);
+      // Each answer is ahead of a later one on the same path.
+      await Promise.all(others.map((client) => client.emitWithAck("join", "a")));
+      await servers[2].run(({ io }) => void io.to("a").emit("barrier"));
+      await until("the answers have arrived", () => others[0].got("barrier").length > 0);
       await servers[0].kill();
-      for (const [acks, answers] of [await confirmed, await unseen, await ask()])
-        assert.deepEqual([acks.sort(), answers], [ids(...others), ["server"]]);
+      assert.deepEqual([await confirmed, await unseen], [outcomes("GONE"), outcomes("GONE")]);
+      assert.deepEqual(await ask(), outcomes("complete"));
       assert.deepEqual((await fetched).sort(), ids(...others));
     });
   }
+
+  test(`a broadcast outlasts the death of a process that owes it no answer${mode}`, async (t) => {
+    const servers = await start(t, 3, { ...options, node: {} });
+    await servers.haveThreeVoters();
+    const [quick, slow] = [await servers.connect(servers[0]), await servers.connect(servers[2])];
+    let answer;
+    quick.on("ask", (ack) => ack("quick"));
+    slow.on("ask", (ack) => (answer = ack));
+    const asked = servers[1].run(({ io }) => io.timeout(600_000).emitWithAck("ask"));
+    await until("both are asked", () => answer && quick.got("ask").length > 0);
+    await quick.emitWithAck("join", "a");
+    await servers[0].run(({ io }) => io.fetchSockets().then(() => {}));
+    await servers[0].kill();
+    await until(
+      "it is gone",
+      () => servers[1].run(async ({ io }) => (await io.of("/").adapter.serverCount()) === 2),
+      30_000,
+    );
+    answer("slow");
+    assert.deepEqual(await asked, ["quick", "slow"]);
+  });
 
   test(`a process that lives and does not answer is a timeout${mode}`, async (t) => {
     const servers = await start(t, 2, { ...options, settings: { requestTimeoutMs: 400 } });

@@ -23,8 +23,10 @@ function broadcast({ io, seen }, name) {
 /** Begins a request of each kind every 40 ms, and notes how many answers each gets. */
 function ask({ io, seen }, timeoutMs) {
   seen.asking = setInterval(() => {
-    for (const request of [io.in("game").fetchSockets(), io.to("game").timeout(timeoutMs).emitWithAck("ask")])
-      seen.push(request.then(({ length }) => length, String));
+    const count = ({ length }) => length;
+    const acks = io.to("game").timeout(timeoutMs).emitWithAck("ask");
+    seen.push(io.in("game").fetchSockets().then(count, String));
+    seen.push(acks.then(count, (error) => (error.code === "GONE" ? "gone" : String(error))));
   }, 40);
 }
 
@@ -44,7 +46,8 @@ async function round(options, victim) {
     if (options.server) await Promise.all(orphans.map((client, at) => reconnect(client, survivors[at % 2])));
     await sleep(2_500);
     const counts = await survivors[0].run(({ seen }) => clearInterval(seen.asking) ?? Promise.all(seen));
-    for (const count of counts) assert.ok(count >= CLIENTS - orphans.length, `a request gave ${count}`);
+    for (const count of counts)
+      assert.ok(count === "gone" || count >= CLIENTS - orphans.length, `a request gave ${count}`);
     if (options.server) await checkRecovery(servers, victim, clients, orphans);
   } finally {
     await servers.stop();

@@ -8,6 +8,7 @@
 //                   its run                               admit a socket after all middlewares
 //                   its _preConnectSockets, if any        free a socket whose id has changed
 //                   a socket's _onclose                   end a session that has gone on elsewhere
+//                   emit of the broadcast operators       fail a broadcast before its timeout
 // hold-packets.cjs  a connection's write, close, flush    delay packets until a join is in effect
 //                   its transport's writable              release them in one response to a poll
 //

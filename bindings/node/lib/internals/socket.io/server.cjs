@@ -55,12 +55,47 @@ function aroundMiddlewares(nsp, take) {
 /** Makes a namespace forget a connecting socket under the id that a middleware has replaced. @param {any} nsp @param {string} id */
 const forgetConnecting = (nsp, id) => void nsp._preConnectSockets?.delete(id);
 
+/** @typedef {{ error?: Error }} Outcome What the callback of a broadcast gets in place of a success. */
+
+/** The outcome of the broadcast whose `emit` is running. @type {Outcome | undefined} */
+let outcome;
+/** @type {WeakSet<object>} */
+const failable = new WeakSet();
+
+/** Returns the outcome of the broadcast with acknowledgements that is being made. */
+const currentOutcome = () => outcome;
+
+/** Lets an adapter fail a broadcast with acknowledgements. Socket.IO itself knows only the timeout. @param {any} nsp */
+function letBroadcastsFail(nsp) {
+  const operators = Object.getPrototypeOf(nsp.local);
+  if (failable.has(operators)) return;
+  failable.add(operators);
+  const { emit } = operators;
+  operators.emit = function (/** @type {any[]} */ ...words) {
+    const ack = words.at(-1);
+    if (typeof ack !== "function") return emit.apply(this, words);
+    /** @type {Outcome} */
+    const own = (outcome = {});
+    /** @this {unknown} @param {Error | null} error @param {unknown} responses */
+    words[words.length - 1] = function (error, responses) {
+      return ack.call(this, error ?? own.error ?? null, own.error ? (responses ?? null) : responses);
+    };
+    try {
+      return emit.apply(this, words);
+    } finally {
+      outcome = undefined;
+    }
+  };
+}
+
 module.exports = {
   aroundMiddlewares,
   beforeBind,
   closeAsBroken,
+  currentOutcome,
   forEachEngine,
   forgetConnecting,
+  letBroadcastsFail,
   namespacesOf,
   optionsOf,
   queryOf,

@@ -8,9 +8,11 @@
 // the ping has already acknowledged the request if it got it. The request then waits only for known servers that are
 // alive. Slow requests share roll calls, so their rate does not grow with the load.
 //
-// Invariant: a request ends exactly once, either when every live receiver has answered or with an error.
+// Invariants: a request ends exactly once, either when every live receiver has answered or with an error. One that asks
+// for acknowledgements fails if a server that may have received it is gone before its last answer.
 "use strict";
 
+const { MessageType } = require("socket.io-adapter");
 const { QuorateError } = require("../../error.cjs");
 const { Kind } = require("./channels.cjs");
 
@@ -32,6 +34,8 @@ const PER_SERVER_MS = 5;
  * @property {number} confirmed
  * @property {Set<string>} heard the servers that have confirmed a copy or the roll call
  * @property {Set<string>} open the servers that have sent `got`, but not their last response
+ * @property {boolean} needsAll whether it fails without the answer of a server that is gone. The others ask about
+ *   sockets, which are gone with their server.
  * @property {boolean} isLogged whether it went through the log, in which case its roll call must too, to stay in order
  * @property {Set<Request>} [roll] the pending requests that share its roll call
  * @property {string[]} [called] the servers that the roll call waits for
@@ -99,6 +103,7 @@ class Requests {
       const request = {
         take,
         end,
+        needsAll: message.type === MessageType.BROADCAST || message.type === MessageType.SERVER_SIDE_EMIT,
         isLogged: !isBare && fleet.isLogged,
         copies: Infinity,
         confirmed: 0,
@@ -208,9 +213,16 @@ class Requests {
    * Stops waiting for servers that have left or died.
    *
    * @param {string[]} uids
+   * @param {string[]} lost those of them that have not closed in order, and so may have died with a request
    */
-  gone(uids) {
+  gone(uids, lost) {
     for (const request of [...this.pending.values()]) {
+      const mayHaveCopy = (/** @type {string} */ uid) =>
+        !request.heard.has(uid) && request.confirmed < request.copies && (request.called?.includes(uid) ?? true);
+      if (request.needsAll && (uids.some((uid) => request.open.has(uid)) || lost.some(mayHaveCopy))) {
+        request.end(new QuorateError("GONE", "a server has stopped or is cut off, so answers are missing"));
+        continue;
+      }
       for (const uid of uids) request.open.delete(uid);
       this.check(request);
     }
