@@ -64,6 +64,12 @@ test("what needs other processes is refused", async () => {
   assert.equal(err, "");
 });
 
+test("production is refused, unless the node is alone", async () => {
+  const program = `process.env.NODE_ENV = "production"; new ClusterPresence({ alone: true });
+    try { new ClusterPresence({ cluster: "a" }); } catch ({ code, message }) { console.log(code, message); }`;
+  assert.match((await evaluate(program)).out, /^CONFIG .*no addon .* alone: true$/);
+});
+
 test("where an addon could run, its absence is an error that says what to install", async (t) => {
   t.after(() => runOn(platform));
   runOn(here);

@@ -191,6 +191,8 @@ function localNode(missing) {
 function check(options, missing) {
   const variable = ["QUORATE_URL", "QUORATE_SECRET"].find((name) => process.env[name]);
   if (variable && !options.alone) throw new Error(`CONFIG ${variable} cannot be fulfilled: ${missing}`);
+  if (process.env.NODE_ENV === "production" && !options.alone)
+    throw new Error(`CONFIG ${missing}, so each process would have its own keys, and lose them when it ends. To accept that, give alone: true`);
   for (const [name, value] of Object.entries(options)) {
     if (!Object.hasOwn(OPTIONS, name)) throw new Error(`CONFIG the option ${name} cannot be fulfilled: ${missing}`);
     if (!OPTIONS[name](value, options)) throw new Error(`CONFIG ${name}: ${JSON.stringify(value)} is not possible`);
