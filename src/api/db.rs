@@ -168,6 +168,9 @@ impl Db {
     /// This does not wait for other nodes; use [`Node::publish`] to count receivers. In a
     /// transaction, the message is sent only if the transaction takes effect.
     ///
+    /// The message is on its way when the call resolves, and a leave delivers it first. So await
+    /// `Node::leave` before `std::process::exit`, and at the end of a current-thread runtime.
+    ///
     /// `Node::publish` describes how messages are ordered, and `Node::subscriber` when they can be
     /// lost.
     pub fn publish(&self, channel: impl Arg, payload: impl Arg) -> Call<()> {

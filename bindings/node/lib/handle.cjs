@@ -73,10 +73,14 @@ class Handle {
     return this.shared.native.lane(number, hasBuffers, this.namespace.db, this.namespace.keyPrefix);
   }
 
-  /** Joins the cluster again, for a server that starts after its shutdown, as it does for each suite of `@colyseus/testing`. */
+  /**
+   * Uses the node again, for a server that starts after its shutdown, as it does for each suite of `@colyseus/testing`.
+   * Returns a promise if the node had left, and so must join the cluster again.
+   */
   rejoin() {
-    this.shared.restart();
     this.isMarked = false;
+    if (!this.shared.isGone) return undefined;
+    this.shared.restart();
     return Promise.all([...this.shared.handles].flatMap((handle) => handle.topics().map((topic) => handle.subscribe(topic))));
   }
 
@@ -110,6 +114,7 @@ class Handle {
   /** Makes the node forget this handle, which must have no subscriptions. Its calls under way still end. */
   release() {
     this.shared.handles.delete(this);
+    this.shared.updateHold();
   }
 
   /** Does a command; arrays among its words are spread. */

@@ -1,7 +1,7 @@
 // The nodes of this process, each used by any number of presences and drivers.
 // Owns: who uses which node, the promises of calls under way, and when a node leaves. Does not own: what calls mean (the addon)
 // and what objects look like (the files beside this one). Invariants: one node for the same options, however often the package
-// is loaded; a call under way keeps the event loop alive, nothing else does.
+// is loaded; a call under way or the option `redis` keeps the event loop alive, nothing else does.
 "use strict";
 
 const { EventEmitter } = require("node:events");
@@ -12,6 +12,7 @@ const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
 const { Handles } = require("./handles.cjs");
 const { checkNode } = require("./internals/node/check.cjs");
+const { findConnection } = require("./internals/node/sockets.cjs");
 const { Namespace } = require("./namespace.cjs");
 const { NativeNode } = require("./native.cjs");
 const { ServerReport } = require("./hosting/server-report.cjs");
@@ -96,6 +97,8 @@ class Shared {
     this.replacing = undefined;
     /** Cancels the hand-over at the exit of the process. */
     this.endExitWatch = undefined;
+    /** Cancels the flush of messages at the exit of the process. */
+    this.endFlushWatch = undefined;
     this.start();
   }
 
@@ -123,6 +126,10 @@ class Shared {
     // ES modules run their imports first, so `dotenv.config()` often runs after this line, but in the same tick.
     Promise.resolve(this.replacing).then(() => this.begin(given));
     this.privateRedis = undefined;
+    /** The port of the option `redis`, while the node runs. */
+    this.redisPort = native.redisPort ?? undefined;
+    /** The client for whose end a leave waits. */
+    this.awaitedClient = undefined;
     /** The call queue that collects saves now. See `Handle.batchWithSaves`. */
     this.batchQueue = undefined;
     this.left = undefined;
@@ -150,9 +157,13 @@ class Shared {
     this.followVariables();
   }
 
-  /** Keeps the event loop alive while a call is under way. A script that defines a server and never listens must end. */
+  /**
+   * Keeps the event loop alive while a call is under way, or a node in use has a Redis port. A script that defines a
+   * server and never listens must end.
+   */
   updateHold() {
-    if (this.calls.size > 0 && (this.left || !this.starting.isUnwanted)) this.hold.ref();
+    const isNeeded = this.calls.size > 0 || (this.redisPort !== undefined && !this.left && this.hasUsers);
+    if (isNeeded && (this.left || !this.starting.isUnwanted)) this.hold.ref();
     else this.hold.unref();
   }
 
@@ -163,10 +174,17 @@ class Shared {
     this.variables = new FleetVariables();
     this.native.begin?.(JSON.stringify({ ...context(given), isStarting }));
     // A replaced node has left by now.
-    this.endExitWatch?.();
+    this.unwatchExit();
     this.endExitWatch = this.native.isShared ? shutdown.leaveAtExit(this.native) : undefined;
+    if (this.native.isShared === false && !given.alone) this.endFlushWatch = shutdown.flushAtExit?.(this.native);
+    this.updateHold();
     removeAtExit(this.native.testFolder);
     Aside.of(this).reset();
+  }
+
+  unwatchExit() {
+    this.endExitWatch?.();
+    this.endFlushWatch?.();
   }
 
   /** Notes that the program relies on the node's cluster from now on. Call it before reading `native`. */
@@ -265,7 +283,8 @@ class Shared {
 
   /** After a signal, waits until the process can exit without a leave and lose nothing. The node keeps serving. */
   async handOverBeforeExit() {
-    if (!shutdown.hasSignal || this.left) return;
+    // A hand-over closes the Redis ports.
+    if (!shutdown.hasSignal || this.left || this.stayForClients()) return;
     const end = shutdown.beginHandOver();
     await this.ask((call) => this.native.handOver(call)).then(end, end);
   }
@@ -337,7 +356,7 @@ class Shared {
   take(number) {
     const call = this.calls.get(number);
     this.calls.delete(number);
-    if (this.calls.size === 0) this.hold.unref();
+    if (this.calls.size === 0) this.updateHold();
     return call;
   }
 
@@ -374,7 +393,9 @@ class Shared {
     if (name === "serving") return Aside.of(this).end();
     if (name === "stopped") {
       this.forget();
-      this.endExitWatch?.();
+      this.unwatchExit();
+      this.redisPort = undefined;
+      this.updateHold();
       if (details[1]) warn("QUORATE_NODE_STOPPED", `the node of this process has stopped: ${details[0]}`);
     }
     this.events.emit("event", name, ...details);
@@ -386,10 +407,39 @@ class Shared {
     if (nodes.get(this.key) === this) nodes.delete(this.key);
   }
 
+  get hasUsers() {
+    return [...this.handles].some((handle) => !handle.isMarked);
+  }
+
   /** Leaves the cluster once nobody uses the node any more. */
   leaveUnused() {
-    for (const handle of this.handles) if (!handle.isMarked) return this.left;
-    return this.leave();
+    this.updateHold();
+    return this.hasUsers || this.stayForClients() ? this.left : this.leave();
+  }
+
+  /**
+   * Returns whether the node must stay for the Redis clients of this process, and arranges its later leave if so. While
+   * the process shuts down, a hook may still connect one, so the node stays until the exit. A `Node` with options of its
+   * own leaves when it is told to.
+   */
+  stayForClients() {
+    const ports = [this.redisPort, this.privateRedis?.port].filter((port) => port !== undefined);
+    if (ports.length === 0 || !this.key || this.left || Aside.of(this).isPrepared) return false;
+    if (!shutdown.hasSignal && !shutdown.hasCrashed) {
+      const client = findConnection(ports);
+      if (!client) return false;
+      if (client !== this.awaitedClient) this.awaitedClient = client.once("close", () => this.leaveUnused());
+    }
+    this.endExitWatch?.();
+    this.endExitWatch = shutdown.leaveAtExit({ leaveNow: (hasCrashed) => this.leaveLate(hasCrashed) });
+    return true;
+  }
+
+  /** Leaves during the exit of the process. A leave that was put off gets all the time that it needs, as it would have. */
+  leaveLate(hasCrashed) {
+    const isPatient = shutdown.hasSignal || !this.hasUsers;
+    if (isPatient) shutdown.endAtNextSignal?.();
+    if (this.native.leaveNow(hasCrashed, isPatient)) process.exitCode ||= 1;
   }
 
   /** Resolves when what handles have asked has ended, or takes too long. */
@@ -419,7 +469,7 @@ class Shared {
       if (!hasStarted) await within(LATE_ANSWER_MS, started);
       if (hasStarted) await left;
       endHandOver();
-      this.endExitWatch?.();
+      this.unwatchExit();
       this.isGone = true;
       // What was asked while it left may have had its effect or not; nobody will say.
       for (const number of [...this.calls.keys()]) this.take(number).reject(stopped());

@@ -1,7 +1,7 @@
 //! What a process on a hosting platform needs: a start that disturbs nobody, a leave at its exit, hand-overs through the store,
 //! and the crate's knowledge of platforms.
 //!
-//! Invariant: `leave_now` is the only call of the addon that blocks a JavaScript thread.
+//! Invariant: `leave_now` and `flush_now` are the only calls of the addon that block a JavaScript thread.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -106,27 +106,52 @@ impl NativeNode {
         Some(node.clone())
     }
 
-    /// Leaves the cluster, and blocks until that is done or two seconds have passed.
+    /// Leaves the cluster, and blocks until that is done or, unless `is_patient`, two seconds have
+    /// passed. Returns `true` if the node has left with its state unsaved.
     ///
     /// # Errors
     /// Fails if the runtime cannot be started.
     #[napi]
-    pub fn leave_now(&self, has_crashed: bool) -> Result<()> {
-        let Some(node) = self.started() else { return Ok(()) };
+    pub fn leave_now(&self, has_crashed: bool, is_patient: Option<bool>) -> Result<bool> {
+        let Some(node) = self.started() else { return Ok(false) };
         let left = Arc::clone(&self.left);
-        let (done, wait) = mpsc::sync_channel(0);
+        let (done, wait) = mpsc::sync_channel(1);
         or_throw(runtime())?.spawn(async move {
             if has_crashed {
                 node.note_crash();
             }
             left.get_or_init(|| node.leave()).await;
-            drop(done);
+            let _too_late = done.send(node.unsaved().is_some());
         });
-        if wait.recv_timeout(EXIT_TIMEOUT) == Err::<(), _>(mpsc::RecvTimeoutError::Timeout) {
+        if is_patient == Some(true) {
+            // This wait is no hang.
+            let _is_active = self.port.liveness.hold();
+            return Ok(wait.recv().unwrap_or(false));
+        }
+        let outcome = wait.recv_timeout(EXIT_TIMEOUT);
+        if outcome == Err(mpsc::RecvTimeoutError::Timeout) {
             tracing::warn!(
                 "the process exits before its node has handed over; close the server first, and await that"
             );
         }
+        Ok(outcome.unwrap_or(false))
+    }
+
+    /// Blocks until the other nodes have the messages that this one has published, or two seconds
+    /// have passed.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot be started.
+    #[napi]
+    pub fn flush_now(&self) -> Result<()> {
+        let Some(node) = self.started() else { return Ok(()) };
+        let (done, wait) = mpsc::sync_channel::<()>(0);
+        or_throw(runtime())?.spawn(async move {
+            // Each node answers this query only after it has read the messages before it.
+            node.pubsub().channels(quorate::pubsub::Kind::Channel, Some("-".into())).await;
+            drop(done);
+        });
+        let _ended = wait.recv_timeout(EXIT_TIMEOUT);
         Ok(())
     }
 

@@ -67,12 +67,17 @@ pub(crate) async fn open(ports: &Ports, node: Node) -> std::result::Result<Node,
 pub(crate) struct State {
     /// The limits of the private Redis port.
     limits: resp::Config,
+    has_redis_port: bool,
     handler: Arc<Mutex<Option<Arc<http::Handler>>>>,
 }
 
 impl State {
     pub(crate) fn new(ports: &Ports) -> Self {
-        Self { limits: ports.resp.clone().unwrap_or_default(), handler: Arc::default() }
+        Self {
+            limits: ports.resp.clone().unwrap_or_default(),
+            has_redis_port: ports.resp.as_ref().is_some_and(|config| config.enabled),
+            handler: Arc::default(),
+        }
     }
 }
 
@@ -93,6 +98,12 @@ fn handler_of(node: &Node, cache: &Arc<Mutex<Option<Arc<http::Handler>>>>) -> Ar
 
 #[napi]
 impl NativeNode {
+    /// Returns the number of the Redis port that the options open, which may be 0.
+    #[napi(getter)]
+    pub fn redis_port(&self) -> Option<u32> {
+        self.ports.has_redis_port.then(|| self.ports.limits.listen.port().into())
+    }
+
     /// Resolves to the HTTP and Redis addresses as JSON.
     ///
     /// # Errors

@@ -1,16 +1,17 @@
-// When a process ends: nothing of this package holds it, but a call under way.
+// When a process ends: nothing of this package holds it, but a call under way or a Redis port.
 // Owns: small programs that are run to their end. Does not own: what they call. Invariant: none may need the time limit.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { runToEnd } from "../../../cluster-tests/rig/launch.mjs";
+import { newFolder, runToEnd } from "../../../cluster-tests/rig/launch.mjs";
+import { NO_TEST } from "./cluster.mjs";
 
 const folder = fileURLToPath(new URL("..", import.meta.url));
 
 /** Runs a program and gives its exit code and what it printed. */
-async function run(program) {
-  const args = ["--input-type=module", "-e", `import { ClusterPresence, Node } from "quorate";\n${program}`];
-  const { code, stdout, stderr } = await runToEnd([process.execPath, ...args], { cwd: folder, limitMs: 20_000 });
+async function run(program, env) {
+  const args = ["--input-type=module", "-e", `import { ClusterDriver, ClusterPresence, Node } from "quorate";\n${program}`];
+  const { code, stdout, stderr } = await runToEnd([process.execPath, ...args], { cwd: folder, env, limitMs: 20_000 });
   return { code, out: stdout.trim(), err: stderr.trim() };
 }
 
@@ -97,7 +98,7 @@ for (const [state, options, awaited, out] of [
   ["has booted", "{ alone: true }", "await boot;", "ok ok"],
 ]) {
   test(`the calls of a shutdown do not wait in a Colyseus that ${state}`, async () => {
-    const program = `import { createSocket } from "node:dgram"; import { once } from "node:events"; import { ClusterDriver } from "quorate";
+    const program = `import { createSocket } from "node:dgram"; import { once } from "node:events";
       const silent = createSocket("udp4").bind(0, "127.0.0.1"); await once(silent, "listening");
       const { port } = silent.address();
       const outcome = (call) => call.then(() => "ok", (error) => error.code);
@@ -110,3 +111,68 @@ for (const [state, options, awaited, out] of [
     assert.equal(result.out, out, result.err);
   });
 }
+
+for (const [what, end] of [
+  ["process.exit", "process.exit(0);"],
+  ["its natural end", ""],
+  ["an uncaught exception", `throw new Error("planted");`],
+  ["a signal that it raises", `process.kill(process.pid, "SIGTERM");`],
+]) {
+  test(`an awaited message of a process on one machine survives ${what}`, async () => {
+    const env = { ...NO_TEST, QUORATE_RENDEZVOUS: newFolder() };
+    const heard = run(
+      `const n = await Node.start(); const timer = setInterval(() => {}, 1e6); let left = 8;
+      await n.subscribe("maps", () => --left || clearInterval(timer));`,
+      env,
+    );
+    await run(
+      `const p = new ClusterPresence();
+      while ((await p.channels("maps")).length === 0) await new Promise((resolve) => setTimeout(resolve, 20));
+      for (let n = 0; n < 8; n++) await p.publish("maps", "x".repeat(500_000));
+      ${end}`,
+      env,
+    );
+    assert.equal((await heard).code, 0);
+  });
+}
+
+/** Defines `call`, which sends a command on a connection and returns the reply. */
+const CLIENT = `import { once } from "node:events"; import { connect } from "node:net";
+  const call = async (socket, line) => (socket.write(line + "\\r\\n"), String(await once(socket, "data")).trim());
+  const open = async ({ host, port, password }) => {
+    const socket = connect(port, host);
+    return (await call(socket, "AUTH " + password), socket);
+  };`;
+
+test("the node of a presence stays after its shutdown until its last Redis client has closed", async () => {
+  const program = `${CLIENT} const p = new ClusterPresence({ alone: true });
+    const clients = [await open(p.ports.ioredis()), await open(p.ports.ioredis())];
+    await new ClusterDriver(p).shutdown();
+    for (const client of clients) {
+      console.log(await call(client, "INCR n"));
+      await once(client.end(), "close");
+    }
+    console.log(Boolean(p.handle.shared.left));`;
+  assert.deepEqual(await run(program), { code: 0, out: ":1\n:2\ntrue", err: "" });
+});
+
+test("after a signal, a Redis client can connect until the exit, and the node then leaves with its writes", async () => {
+  const env = { ...NO_TEST, QUORATE_RENDEZVOUS: newFolder() };
+  const program = `${CLIENT} const p = new ClusterPresence(); const login = p.ports.ioredis(); setInterval(() => {}, 1e6);
+    process.on("SIGTERM", async () => {
+      await new ClusterDriver(p).shutdown();
+      console.log(await call(await open(login), "SET job done"));
+      process.exit(0);
+    });
+    await p.get("job"); process.kill(process.pid, "SIGTERM");`;
+  const { code, out } = await run(program, env);
+  assert.deepEqual([code, out], [0, "+OK"]);
+  assert.equal((await run(`console.log(await new ClusterPresence().get("job"));`, env)).out, "done");
+});
+
+test("a Redis port keeps its process alive until the node leaves", async () => {
+  // A timer without a reference runs only if something else keeps the process alive.
+  const program = `const n = await Node.start({ alone: true, redis: 0 });
+    setTimeout(() => n.leave().then(() => console.log("left")), 200).unref();`;
+  assert.deepEqual(await run(program), { code: 0, out: "left", err: "" });
+});

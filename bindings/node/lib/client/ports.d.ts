@@ -59,10 +59,12 @@ export interface Ports {
    * so pass it `{ ...presence.ports.ioredis(), keyPrefix: undefined }`. Jobs are part of the state, and survive the
    * same faults as other keys. As with Redis, a job can run again if its worker crashes.
    *
-   * The port closes when the node leaves the cluster, so close your clients first. In a worker, `await worker.close()`
-   * before `node.leave()`. With Colyseus, use `server.onBeforeShutdown(() => queue.close())`. That hook runs before the
-   * rooms move or end, so they can add no more jobs after it. `server.onShutdown` is too late, because the port has
-   * closed by then.
+   * With Colyseus, close your clients in `server.onShutdown`, which runs after the last `onLeave`. The node of a
+   * presence stays after its shutdown while this thread has a connection to the port. After a signal or an uncaught
+   * exception, it stays until the process exits, provided that you have called this method before.
+   *
+   * A `Node` with options of its own closes the port when you tell it to leave, so `await worker.close()` before
+   * `node.leave()`.
    */
   ioredis(): { host: string; port: number; password: string; db?: number; keyPrefix?: string };
   /** Like `ioredis`, but returns the options for `createClient` of node-redis. They include no key prefix. */

@@ -4,6 +4,8 @@
 // A node has its own thread, so it can leave as usual while the main thread blocks for up to 2 s. If that time runs
 // out, the other nodes see the exit as a kill.
 //
+// A node that is confined to one machine only flushes its messages, because the others learn of its end at once.
+//
 // Invariant: the process ends with the same code or signal as it would otherwise.
 "use strict";
 
@@ -18,12 +20,16 @@ const SIGNALS = ["SIGTERM", "SIGINT"];
 const LEAVE_MAX_MS = 2_000;
 
 /** @typedef {{ leaveNow(hasCrashed: boolean): void }} Leaver a native node */
+/** @typedef {{ flushNow(): void }} Sender a native node */
 
 class Exit {
   /** @type {Set<Leaver>} */
   #nodes = new Set();
-  #isInstalled = false;
+  /** @type {Set<Sender>} */
+  #senders = new Set();
+  #isKillWrapped = false;
   #hasCrashed;
+  #onExit = (/** @type {number} */ code) => this.#leave(code !== 0);
 
   /**
    * The listener for a signal that has no other. `shutdown.cjs` installs it.
@@ -51,10 +57,28 @@ class Exit {
   /** @param {Leaver} node */
   add(node) {
     this.#nodes.add(node);
-    if (this.#isInstalled) return;
-    this.#isInstalled = true;
-    process.on("exit", (code) => this.#leave(code !== 0));
-    if (isMainThread) this.#wrapKill();
+    this.#update();
+  }
+
+  /** Flushes the messages of `node` when the process ends. Returns the function that cancels this. @param {Sender} node */
+  addSender(node) {
+    this.#senders.add(node);
+    this.#update();
+    return () => {
+      this.#senders.delete(node);
+      this.#update();
+    };
+  }
+
+  get #hasWork() {
+    return this.hasNodes || this.#senders.size > 0;
+  }
+
+  #update() {
+    process.off("exit", this.#onExit);
+    if (!this.#hasWork) return;
+    process.on("exit", this.#onExit);
+    if (isMainThread && !this.#isKillWrapped) this.#wrapKill();
   }
 
   /**
@@ -62,9 +86,10 @@ class Exit {
    * raise the signal again, with no event in between.
    */
   #wrapKill() {
+    this.#isKillWrapped = true;
     interceptKill(([pid, signal = "SIGTERM"], kill) => {
       const name = SIGNALS.find((one) => one === signal || constants.signals[one] === signal);
-      if (!name || pid !== process.pid || !this.hasNodes || this.isHandled(name)) return kill(pid, signal);
+      if (!name || pid !== process.pid || !this.#hasWork || this.isHandled(name)) return kill(pid, signal);
       // Without the listener, a second signal ends the wait.
       process.off(name, this.onSignal);
       this.#leave(false);
@@ -77,17 +102,21 @@ class Exit {
   /** @param {Leaver} node */
   delete(node) {
     this.#nodes.delete(node);
+    this.#update();
   }
 
   /** Ends the process at once, without a hand-over. @param {number} code */
   force(code) {
     this.#nodes.clear();
+    this.#senders.clear();
     process.exit(code);
   }
 
   /** @param {boolean} hasFailed */
   #leave(hasFailed) {
     if (this.hasNodes) closePorts();
+    for (const sender of this.#senders) sender.flushNow();
+    this.#senders.clear();
     const end = performance.now() + LEAVE_MAX_MS;
     for (const node of this.#nodes) if (performance.now() < end) node.leaveNow(hasFailed || this.#hasCrashed());
     this.#nodes.clear();

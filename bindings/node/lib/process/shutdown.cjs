@@ -108,6 +108,21 @@ class Shutdown {
     };
   }
 
+  /**
+   * Flushes the messages of `node` when the process ends. Returns the function that cancels this.
+   *
+   * @param {import("./exit.cjs").Sender} node
+   * @returns {() => void}
+   */
+  flushAtExit(node) {
+    return this.#exit.addSender(node);
+  }
+
+  /** Lets a second signal end a wait that blocks the event loop, unless it could be a duplicate of the first. */
+  endAtNextSignal() {
+    if (this.#duplicates.ignored.size === 0) SIGNALS.forEach((signal) => process.removeAllListeners(signal));
+  }
+
   /** @param {Drainable} node */
   delete(node) {
     this.#nodes.delete(node);

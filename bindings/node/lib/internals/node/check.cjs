@@ -9,7 +9,7 @@
 //                process.listeners, listenerCount              see an error tracker, once a restored room has thrown
 //                process.moduleLoadList                        keep Node.js' own objects out of saves
 // sockets.cjs    a socket's _handle                            hand a player's socket to the addon
-//                process._getActiveHandles                     close the ports before a leave that blocks
+//                process._getActiveHandles                     close the ports before a leave; find Redis clients
 //                listen, connect, _write, _writev              isolate the process of a rehearsal
 // http.cjs       emit and listen of the game's server          answer before its listeners; prepare before it opens
 // stack.cjs      Error.prepareStackTrace, during one call      tell whose code calls

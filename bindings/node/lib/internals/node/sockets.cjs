@@ -24,13 +24,24 @@ function stopReading(handle) {
   handle.readStop();
 }
 
+/** Returns the servers and sockets that keep the process alive. @returns {unknown[]} */
+const activeHandles = () => /** @type {any} */ (process)._getActiveHandles?.() ?? [];
+
+/** Returns one of this thread's connections to these ports of its own machine, if it has any. @param {unknown[]} ports */
+const findConnection = (ports) =>
+  activeHandles()
+    .filter((handle) => handle instanceof Socket)
+    .find(
+      (socket) =>
+        socket.remotePort && ports.includes(socket.remotePort) && socket.remoteAddress === socket.localAddress,
+    );
+
 /**
  * Closes the process' ports and the connections that they have accepted, as its end would. While a leave blocks the
  * event loop, players would otherwise send inputs and requests that are never read.
  */
 function closePorts() {
-  /** @type {unknown[]} */
-  const handles = /** @type {any} */ (process)._getActiveHandles?.() ?? [];
+  const handles = activeHandles();
   // The ports close first, so that a player who reconnects at once is refused. A Unix socket stays, because closing it
   // removes its path, which a successor may have taken.
   for (const handle of handles) if (handle instanceof Server && typeof handle.address() === "object") handle.close();
@@ -61,4 +72,4 @@ function listenOnlyOnLoopback() {
   };
 }
 
-module.exports = { closePorts, cutOffNetwork, listenOnlyOnLoopback, plainHandle, stopReading };
+module.exports = { closePorts, cutOffNetwork, findConnection, listenOnlyOnLoopback, plainHandle, stopReading };
