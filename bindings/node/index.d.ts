@@ -218,7 +218,8 @@ export interface NodeOptions {
   http?: PortOption;
   /**
    * Opens a Redis port for other programs, in the same way as `http`. `true` means `127.0.0.1:6379`. Clients in this
-   * process do not need it, because they can use `ports.ioredis()`.
+   * process do not need it, because they can use `ports.ioredis()`. The port keeps the process alive until the node
+   * leaves.
    */
   redis?: PortOption;
   /**
@@ -257,7 +258,8 @@ type Callback = (...args: any[]) => void;
 /**
  * Commands on sorted sets, which both a `Node` and a `ClusterPresence` have. `T` is the type of a member in a reply.
  *
- * Ranks count from 0 at the highest score. The score is the last argument, unlike in Redis.
+ * Ranks count from 0 at the highest score. The score is the last argument, unlike in Redis. So that the two cannot be
+ * swapped, `zadd` and `zincrby` reject a member that is a number, and a score that is not one.
  */
 export interface Leaderboard<T = string> {
   /** Sets a member's score. Returns `true` if the member is new. */
@@ -335,6 +337,8 @@ export interface ClusterPresence extends Leaderboard {}
  * - **Colyseus' own channels.** Most calls to rooms and processes go straight to their process, so a monitor that
  *   subscribes to `$<roomId>`, `p:*` or `ipc:*` misses them. A Redis client that subscribes to `$lobby` gets messages
  *   in which the room's listing follows the usual `<roomId>,0,`.
+ * - **Surplus arguments.** A write rejects arguments that `RedisPresence` would drop, as in `set(key, value, "EX", 60)`
+ *   or `del(a, b)`. It ignores those that `map` and `forEach` add.
  * - **Exit.** A subscription does not keep the process alive, as a connection to Redis does. A script that only
  *   subscribes exits at once with code 0, unless it keeps a server or a timer running.
  * - **`pub` and `sub`** do not exist. If a library needs an ioredis client, as the sessions of `@colyseus/auth` 0.16
@@ -609,7 +613,8 @@ export interface Node extends Leaderboard {}
  *
  * The calls of one `Node` object take effect in the order in which you make them, whether or not you await them. A
  * failed call rejects with a `QuorateError`. Unlike a presence, a `Node` does not retry failed calls, and it rejects
- * invalid arguments.
+ * invalid arguments with a `TypeError` or a `RangeError`: surplus ones, unknown options, `undefined` and `null` as
+ * values, objects without a text of their own, and arrays in the place of one value.
  *
  * Writes with no `await` between them are usually replicated as one batch, but they are not a transaction.
  *
@@ -634,6 +639,9 @@ export interface Node extends Leaderboard {}
  *
  * For this, quorate listens for the two signals while your program does not, and wraps `process.kill`. So a process
  * whose event loop is blocked does not end on these signals until it runs again.
+ *
+ * A node on one machine does not leave, because the others notice its end at once. At `process.exit`, an uncaught
+ * exception or the natural end of the program, it waits up to 2 s until they have the messages that it has published.
  */
 export declare class Node implements Commands {
   /**

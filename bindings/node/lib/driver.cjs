@@ -6,13 +6,13 @@
 "use strict";
 
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
+const { QuorateError } = require("./error.cjs");
 const { noteDriver, noteRemoval } = require("./lobby.cjs");
 const { bootingMatchMaker, interceptBoot, isCalledByServer, lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { checkRoomId, fieldOf } = require("./matchmaking/room-id.cjs");
 const { Search, isPlainText } = require("./matchmaking/search.cjs");
 const { Unresponsive } = require("./matchmaking/unresponsive.cjs");
-const { warn } = require("./warnings.cjs");
 
 /**
  * What the driver asks of the handle around the native node. Every call waits by itself until the node is ready.
@@ -89,7 +89,7 @@ class ClusterDriver {
     const matchMaker = starting?.canHold && bootingMatchMaker(this);
     if (matchMaker && interceptBoot(matchMaker, () => starting.noteListen())) starting.hold();
     const isForServer = isCalledByServer();
-    if (this.handle.shared?.isGone) await this.handle.rejoin();
+    if (this.handle.shared?.isGone || this.handle.isMarked) await this.handle.rejoin();
     // Colyseus calls this as soon as a server is defined, whether or not it will ever listen.
     const ready = this.handle.shared?.servers?.inBackground(() => this.handle.ready()) ?? this.handle.ready();
     const booted = this.handle.shared?.awaitBoot?.(ready) ?? ready;
@@ -268,7 +268,7 @@ function openWith(options) {
   if (typeof options !== "object" || options === null) return require("./shared.cjs").open();
   const { db, keyPrefix, ...others } = options;
   if (Object.keys(others).length > 0) {
-    warn("QUORATE_IGNORED_OPTION", "ClusterDriver takes a ClusterPresence, and ignores options other than db and keyPrefix: give them to the presence");
+    throw new QuorateError("CONFIG", `ClusterDriver has no option ${Object.keys(others)[0]}: give it to a ClusterPresence, and pass that to the driver`);
   }
   return require("./shared.cjs").open({ db, keyPrefix });
 }

@@ -3,6 +3,8 @@
 // Invariant: ranks count from 0 at the highest score.
 "use strict";
 
+const { limitArguments } = require("./client/arguments.cjs");
+
 /** How often the members around one are asked for while it moves. */
 const TRIES = 4;
 
@@ -13,14 +15,23 @@ function rows(list) {
   return all;
 }
 
+/** Refuses a member and a score in the order of Redis, which would store each as the other. */
+function checkScore(call, member, score) {
+  if ((typeof member === "string" || member instanceof Uint8Array) && typeof score === "number") return;
+  const given = `not ${typeof member} and ${typeof score}`;
+  throw new TypeError(`${call} takes the member as a string or bytes, and then a number, unlike Redis; ${given}`);
+}
+
 class Leaderboard {
   /** Gives a member a score, whatever it had; gives whether the member is new. */
   async zadd(key, member, score) {
+    checkScore("zadd", member, score);
     return (await this.handle.command(["ZADD", key, score, member], this.manner)) === 1;
   }
 
   /** Adds to the score of a member, which counts as 0 when it is missing; gives the sum. */
   async zincrby(key, member, by = 1) {
+    checkScore("zincrby", member, by);
     return this.handle.command(["ZINCRBY", key, by, member], this.manner);
   }
 
@@ -41,6 +52,7 @@ class Leaderboard {
 
   /** Gives a member with those around it, up to `reach` on each side, the highest first; none if it is not there. */
   async zaround(key, member, reach = 5) {
+    if (!(Number.isInteger(reach) && reach >= 0)) throw new RangeError(`reach must be a whole number from 0, not the ${typeof reach} ${reach}`);
     let rank = await this.zrevrank(key, member);
     for (let attempt = 1; rank !== null; attempt += 1) {
       const first = Math.max(0, rank - reach);
@@ -69,5 +81,7 @@ class Leaderboard {
     return this.handle.command(["ZCARD", key], this.manner);
   }
 }
+
+limitArguments(Leaderboard.prototype, { zadd: 3, zincrby: 3, zscore: 2, zrevrank: 2, zrevrange: 3, zaround: 3, zrem: Infinity, zcard: 1 });
 
 exports.Leaderboard = Leaderboard;

@@ -4,7 +4,7 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
-const { checkData, checkFunction, checkMessage, checkMilliseconds, checkName, optionsOf } = require("./client/arguments.cjs");
+const { checkCount, checkData, checkFunction, checkMessage, checkMilliseconds, checkName, limitArguments, optionsOf } = require("./client/arguments.cjs");
 const { ask, claim, data, follow } = require("./client/claim.cjs");
 const { followKey } = require("./client/follow.cjs");
 const { BOUND, BUFFERS, Handle, word } = require("./handle.cjs");
@@ -97,9 +97,9 @@ class Commands extends Leaderboard {
 
   /** Sets a field, or all fields of an object; gives how many are new. */
   hset(key, field, value) {
-    const isRecord = typeof field === "object" && field !== null && !(field instanceof Uint8Array);
-    const pairs = isRecord ? Object.entries(field).flat() : [field, value];
-    return this.command("HSET", key, ...pairs);
+    const isRecord = typeof field === "object" && field !== null && !(field instanceof Uint8Array) && value === undefined;
+    // Within an array, a value that is itself an array is refused and not spread.
+    return this.command("HSET", key, isRecord ? Object.entries(field).flat() : [field, value]);
   }
 
   hget(key, field) {
@@ -167,9 +167,17 @@ class Commands extends Leaderboard {
   }
 }
 
+limitArguments(Commands.prototype, {
+  ...{ transaction: 1, get: 1, set: 3, del: Infinity, exists: 1, expire: 2, ttl: 1, incr: 2, decr: 2 },
+  ...{ hset: 3, hget: 2, hgetall: 1, hdel: Infinity, hlen: 1, hincrby: 3 },
+  ...{ sadd: Infinity, srem: Infinity, smembers: 1, sismember: 2, scard: 1 },
+  ...{ lpush: Infinity, rpush: Infinity, lpop: 1, rpop: 1, llen: 1, lrange: 3 },
+});
+
 class Node extends Commands {
   /** Begins to start a node, or takes that of a presence. Calls wait until it is ready. */
   constructor(options) {
+    checkCount("a Node", arguments, 1);
     const handle =
       options instanceof ClusterPresence ? new Handle(options.handle.shared, true) : openAlone(options);
     super(handle, 0);
@@ -186,6 +194,7 @@ class Node extends Commands {
 
   /** Starts a node and gives it when it is ready. */
   static async start(options) {
+    checkCount("start", arguments, 1);
     const node = new Node(options);
     await node.ready();
     return node;
@@ -297,7 +306,8 @@ class Node extends Commands {
   }
 
   /** Gives the channels that somebody in the cluster subscribes to. */
-  channels(pattern = "*") {
+  async channels(pattern = "*") {
+    checkName("a pattern", pattern);
     return this.handle.channels(pattern);
   }
 
@@ -336,6 +346,7 @@ class Node extends Commands {
 
   /** Returns an async iterator over a hash or a set: a snapshot, then each change. */
   follow(key, options) {
+    checkCount("follow", arguments, 2);
     checkName("a key", key);
     return followKey(this.handle.shared, word(key), optionsOf("follow", options, "buffers", "signal"));
   }
@@ -364,7 +375,7 @@ class Node extends Commands {
   /** Calls `listener(name)` for each name with a saved state and no owner; gives a function that ends it. */
   async vacant(prefix, listener, options) {
     checkFunction("a listener", listener);
-    return follow(this.handle.shared, "vacant", data("a prefix", prefix), listener, options?.delay === false);
+    return follow(this.handle.shared, "vacant", data("a prefix", prefix), listener, optionsOf("vacant", options, "delay").delay === false);
   }
 
   /** Calls `listener(stream)` for each byte stream that a node opens to a service; gives a function that ends it. */
@@ -379,5 +390,11 @@ class Node extends Commands {
     return connect(this.handle.shared, String(node), service);
   }
 }
+
+// `leave`, `drain` and `cancelDrain` ignore arguments, because they serve as the listeners of signals.
+limitArguments(Node.prototype, {
+  ...{ ready: 0, status: 0, publish: 2, send: 2, subscribe: 3, psubscribe: 3, channels: 1, request: 3, respond: 3 },
+  ...{ claim: 2, owner: 1, saved: 1, durable: 0, vacant: 3, listen: 2, connect: 2 },
+});
 
 exports.Node = Node;

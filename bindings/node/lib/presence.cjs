@@ -5,6 +5,7 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
+const { surplusOf } = require("./client/arguments.cjs");
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { QuorateError } = require("./error.cjs");
 const { PATIENT } = require("./handle.cjs");
@@ -57,6 +58,15 @@ const settled = (promise) =>
     () => null,
     (error) => error,
   );
+
+/**
+ * Returns a rejection if a write has arguments that RedisPresence would silently drop, as in `set(key, value, "EX", 60)`.
+ * Each method calls this itself, because a wrapper would hide its caller from `isCalledByColyseus`.
+ */
+function refusal(call, given, count) {
+  const error = surplusOf(call, given, count);
+  return error && Promise.reject(error);
+}
 
 /** A flat list of fields and values as an object. A field may be named as something that all objects have. */
 function record(list) {
@@ -125,7 +135,7 @@ class ClusterPresence extends Leaderboard {
     if (String(topic).startsWith(PROCESS_TOPICS)) {
       this.colyseus.line ??= meetColyseus();
       const colyseus = isCallListener(callback) && loadColyseus();
-      if (this.handle.shared.isGone) await this.handle.rejoin();
+      if (this.handle.shared.isGone || this.handle.isMarked) await this.handle.rejoin();
       surviveOutages();
       this.phases.isStarting = true;
       this.suspended.removeAllListeners(topic);
@@ -168,6 +178,8 @@ class ClusterPresence extends Leaderboard {
   }
 
   async publish(topic, data) {
+    const refused = refusal("publish", arguments, 2);
+    if (refused) return refused;
     if (topic === LOBBY) return this.lobby.publish(data);
     if (topic === NODES_TOPIC && this.handle.shared.isAbandoned) return undefined;
     // The step lasts until its reply comes, or until Colyseus stops listening for it.
@@ -184,15 +196,15 @@ class ClusterPresence extends Leaderboard {
   }
 
   set(key, value) {
-    return settled(this.handle.command(["SET", key, value]));
+    return refusal("set", arguments, 2) ?? settled(this.handle.command(["SET", key, value]));
   }
 
   setex(key, value, seconds) {
-    return settled(this.handle.command(["SETEX", key, seconds, value]));
+    return refusal("setex", arguments, 3) ?? settled(this.handle.command(["SETEX", key, seconds, value]));
   }
 
   expire(key, seconds) {
-    return settled(this.handle.command(["EXPIRE", key, seconds]));
+    return refusal("expire", arguments, 2) ?? settled(this.handle.command(["EXPIRE", key, seconds]));
   }
 
   get(key) {
@@ -200,6 +212,8 @@ class ClusterPresence extends Leaderboard {
   }
 
   del(key) {
+    const refused = refusal("del", arguments, 1);
+    if (refused) return refused;
     if (key === ROOM_COUNTS) this.roomCounts.forget();
     // Colyseus 0.15 resets a count in each `define`, and does not wait for that. The server may be far from listening.
     const firstCall = this.handle.shared.servers?.firstCall;
@@ -208,7 +222,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   sadd(key, value) {
-    return settled(this.handle.command(["SADD", key, value]));
+    return refusal("sadd", arguments, 2) ?? settled(this.handle.command(["SADD", key, value]));
   }
 
   smembers(key) {
@@ -220,6 +234,8 @@ class ClusterPresence extends Leaderboard {
   }
 
   srem(key, value) {
+    const refused = refusal("srem", arguments, 2);
+    if (refused) return refused;
     // Colyseus begins its shutdown with this call, and never exits if it fails. A process that has not booted is not listed.
     if (key === NODES) this.handle.shared.abandonBoot?.();
     if (key === NODES && this.handle.shared.isAbandoned) return Promise.resolve(0);
@@ -235,6 +251,8 @@ class ClusterPresence extends Leaderboard {
   }
 
   hset(key, field, value) {
+    const refused = refusal("hset", arguments, 3);
+    if (refused) return refused;
     // An `await` here would keep the value in memory until the answer comes.
     if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then(isOfLine15(this) ? Number : Boolean);
     if (!isOwnProcess(this, field)) return writeCount(this.handle, field, value, PATIENT);
@@ -244,10 +262,12 @@ class ClusterPresence extends Leaderboard {
   }
 
   hincrby(key, field, value) {
-    return tolerant(key, this.handle.command(["HINCRBY", key, field, value]), 0);
+    return refusal("hincrby", arguments, 3) ?? tolerant(key, this.handle.command(["HINCRBY", key, field, value]), 0);
   }
 
   async hincrbyex(key, field, value, expireInSeconds) {
+    const refused = refusal("hincrbyex", arguments, 4);
+    if (refused) return refused;
     this.roomCounts.flush();
     const commands = [
       ["HINCRBY", key, field, value],
@@ -288,6 +308,8 @@ class ClusterPresence extends Leaderboard {
   }
 
   async hdel(key, field) {
+    const refused = refusal("hdel", arguments, 2);
+    if (refused) return refused;
     // Colyseus begins its shutdown by removing the count of its own process.
     const isEnding = key === ROOM_COUNTS && isOwnProcess(this, field);
     if (isEnding) {
@@ -307,11 +329,11 @@ class ClusterPresence extends Leaderboard {
   }
 
   incr(key) {
-    return tolerant(key, this.handle.command(["INCR", key]), 1);
+    return refusal("incr", arguments, 1) ?? tolerant(key, this.handle.command(["INCR", key]), 1);
   }
 
   decr(key) {
-    return tolerant(key, this.handle.command(["DECR", key]), 0);
+    return refusal("decr", arguments, 1) ?? tolerant(key, this.handle.command(["DECR", key]), 0);
   }
 
   llen(key) {
@@ -327,11 +349,11 @@ class ClusterPresence extends Leaderboard {
   }
 
   rpop(key) {
-    return this.handle.command(["RPOP", key]);
+    return refusal("rpop", arguments, 1) ?? this.handle.command(["RPOP", key]);
   }
 
   lpop(key) {
-    return this.handle.command(["LPOP", key]);
+    return refusal("lpop", arguments, 1) ?? this.handle.command(["LPOP", key]);
   }
 
   brpop(...args) {

@@ -6,8 +6,8 @@
  * codes. Its text may change between releases, but its code does not. `node --disable-warning=CODE` hides the warnings
  * of one code.
  *
- * `QUORATE_MODULE_COUNTER`, `QUORATE_NO_CALL_LOG`, `QUORATE_TURNS_NOT_HELD` and `QUORATE_WALL_CLOCK_STEP` are no longer
- * given, and will not get another meaning.
+ * `QUORATE_IGNORED_OPTION`, `QUORATE_MODULE_COUNTER`, `QUORATE_NO_CALL_LOG`, `QUORATE_TURNS_NOT_HELD` and
+ * `QUORATE_WALL_CLOCK_STEP` are no longer given, and will not get another meaning.
  */
 export type WarningCode =
   // Set-up
@@ -31,17 +31,13 @@ export type WarningCode =
    */
   | "QUORATE_DRAIN_TOO_LONG"
   /**
-   * A call was given an option that it does not have. Correct its name. Give a driver's options to the presence, except
-   * for `db` and `keyPrefix`.
-   */
-  | "QUORATE_IGNORED_OPTION"
-  /**
    * A test has changed a variable that chooses the fleet, after its node was used. Outside tests, this throws. Set it
    * before the node is created.
    */
   | "QUORATE_LATE_VARIABLE"
   /**
    * The addon is missing, so the process shares nothing with others. Install it for your platform, or run one process.
+   * With `NODE_ENV=production`, a node without `alone: true` throws instead.
    */
   | "QUORATE_NO_ADDON"
   /**

@@ -6,14 +6,14 @@ import { readSources } from "./sources.mjs";
 
 /** From the bottom up. A file loads only files of its own folder and of earlier rows. Types may refer to anything. */
 const LAYERS = [
-  ["error.cjs", "internals", "leaderboard.cjs", "location.cjs", "platform.cjs", "warnings.cjs"],
+  ["error.cjs", "internals", "location.cjs", "platform.cjs", "warnings.cjs"],
   ["internals/node", "internals/socket.io", "local", "namespace.cjs"],
   ["process", "graph/reflect"],
   ["graph/analyze"],
   ["graph/serialize"],
   ["graph/compatibility"],
   ["native.cjs", "client"],
-  ["handle.cjs", "handles.cjs", "forwarding", "hosting", "internals/colyseus"],
+  ["handle.cjs", "handles.cjs", "leaderboard.cjs", "forwarding", "hosting", "internals/colyseus"],
   ["lobby.cjs", "matchmaking"],
   ["shared.cjs"],
   ["presence.cjs", "driver.cjs"],

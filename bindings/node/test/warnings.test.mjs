@@ -3,16 +3,16 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { optionsOf } from "../lib/client/arguments.cjs";
+import { warn } from "../lib/warnings.cjs";
 import { readSources } from "./sources.mjs";
 
 const sources = readSources().filter(([file]) => file !== "warnings.cjs");
 const codesIn = (text, pattern) => [...new Set([...text.matchAll(pattern)].map(([, code]) => code))].sort();
 
 test("a listener gets the name and the code of a warning", async () => {
-  optionsOf("set", { ttl: 1 }, "ttlMs");
+  warn("QUORATE_INVALID_MESSAGE", "a message is no JSON");
   const [{ name, code }] = await once(process, "warning");
-  assert.deepEqual([name, code], ["QuorateWarning", "QUORATE_IGNORED_OPTION"]);
+  assert.deepEqual([name, code], ["QuorateWarning", "QUORATE_INVALID_MESSAGE"]);
 });
 
 test("no file emits a warning by itself", () => {

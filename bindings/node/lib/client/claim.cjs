@@ -3,7 +3,7 @@
 // Invariant: each claim has at most one call in flight and one queued save. A newer save replaces the queued one.
 "use strict";
 
-const { optionsOf } = require("./arguments.cjs");
+const { limitArguments, optionsOf } = require("./arguments.cjs");
 const { QuorateError } = require("../error.cjs");
 
 /** @typedef {string | Uint8Array} Data */
@@ -247,6 +247,8 @@ function survey(shared, names, tailLength) {
     names.map((name) => Promise.all([ask(shared, "owner", name).then(Boolean), ask(shared, "saved", name)])),
   );
 }
+
+limitArguments(Claim.prototype, { save: 2, release: 1, finish: 0 });
 
 const numberOfClaim = Claim.numberOf;
 const delayClaim = Claim.delay;

@@ -4,6 +4,7 @@
 // Invariant: the handler is read-only, and pages from other origins cannot read its responses.
 "use strict";
 
+const { checkCount } = require("./arguments.cjs");
 const { QuorateError } = require("../error.cjs");
 
 /**
@@ -77,6 +78,7 @@ class Ports {
 
   /** @type {import("./ports").Ports["addresses"]} */
   async addresses() {
+    checkCount("addresses", arguments, 0);
     const shared = this.#shared;
     return JSON.parse(await shared.askWithinLimit((call) => shared.native.addresses(call)));
   }
@@ -120,6 +122,7 @@ class Ports {
 
   /** @type {import("./ports").Ports["ioredis"]} */
   ioredis() {
+    checkCount("ioredis", arguments, 0);
     const shared = this.#shared;
     if (shared.isGone) throw new QuorateError("STOPPED", "this node has left its cluster");
     shared.use();
@@ -134,6 +137,7 @@ class Ports {
 
   /** @type {import("./ports").Ports["nodeRedis"]} */
   nodeRedis() {
+    checkCount("nodeRedis", arguments, 0);
     const { host, port, password, db } = this.ioredis();
     return { socket: { host, port }, password, ...(db !== undefined && { database: db }) };
   }
