@@ -350,8 +350,8 @@ export interface ClusterPresence extends Leaderboard {}
  * logs a warning and goes on, whereas Node.js would normally end it with all its matches. The code after the failed
  * call does not run, so catch the error where that matters.
  *
- * As in `RedisPresence`, the methods `set`, `setex`, `expire`, `del` and `sadd` never reject. They resolve with `null`
- * on success, and with the error otherwise.
+ * As in `RedisPresence`, the methods `set`, `setex`, `expire`, `del` and `sadd` resolve with `null` on success, and
+ * with the error if the cluster refuses the command. They reject in an outage, and for surplus arguments.
  */
 export declare class ClusterPresence {
   /**

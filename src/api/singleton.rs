@@ -25,7 +25,8 @@ impl Node {
     ///
     /// Another process starts it when that one leaves or dies. A task that returns or panics is
     /// started again after a second. It gets the claim on `name`, in which it can save for its
-    /// successor; until it does, the saved state is absent or empty.
+    /// successor; until it does, the saved state is absent or empty. If a saved state could end the
+    /// process, check [`Claim::is_given_up`] before you load it.
     ///
     /// A stalled or cut-off process runs on until it learns of its loss, but cannot save. Use
     /// [`Claim::epoch`] to protect other stores.
@@ -89,14 +90,16 @@ async fn compete(node: Node, name: String, mut start: Start) {
 }
 
 async fn run_if_free(node: &Node, name: &str, start: &mut Start) -> Result<()> {
-    if node.owner(name.as_bytes()).await?.is_some() {
+    if node.is_trial() || node.owner(name.as_bytes()).await?.is_some() {
         return Ok(());
     }
-    let Some(claim) = node.claim(name.as_bytes()).await?.map(Arc::new) else { return Ok(()) };
+    let claim = node.take_claim(name.as_bytes(), Claim::KEEP_FOR_EVER, true).await?;
+    let Some(claim) = claim else { return Ok(()) };
     if claim.saved().is_none_or(Bytes::is_empty) {
         // Only a name with a saved state is reported as vacant.
         claim.save(Bytes::new()).await?;
     }
+    let claim = Arc::new(claim.into_permanent());
     let task = AssertUnwindSafe(async { start(Arc::clone(&claim)).await }).catch_unwind();
     tokio::select! {
         biased;

@@ -125,20 +125,12 @@ impl Consensus {
     /// Waits until all that was committed, from the formation `since` on, is on two machines or in
     /// the store.
     pub async fn await_durable(&self, since: FormationId) -> Result<(), DurableError> {
-        match self.await_upload(since).await {
-            Err(DurableError::NoStore) if self.shared.store.has_spread_votes() => Ok(()),
-            outcome => outcome,
-        }
-    }
-
-    /// Like [`Self::await_durable`], but always fails without a store.
-    async fn await_upload(&self, since: FormationId) -> Result<(), DurableError> {
         let store = &self.shared.store;
         let wait = async {
             loop {
                 // Only its gateway can tell a light node without the setting that there is no store.
                 if store.address().is_none() && !self.is_light() {
-                    return Err(DurableError::NoStore);
+                    return store.has_spread_votes().then_some(()).ok_or(DurableError::NoStore);
                 }
                 let (formation, answer) = self.share_request().await;
                 let is_kept = keeps_writes(formation, since);
@@ -189,7 +181,7 @@ impl Consensus {
         };
         let outcome = tokio::select! {
             biased;
-            outcome = self.await_upload(since) => outcome,
+            outcome = self.await_durable(since) => outcome,
             never = find_target => never,
         };
         let why = match &outcome {

@@ -266,6 +266,7 @@ impl Inner {
         let dump_path = dump_path(&handles.config, fleet.folder.as_deref(), handles.id);
         Self {
             patterns: Patterns::new(&handles.config.bind),
+            is_trial: variables::text(super::trial::VARIABLE).is_some(),
             caching: Caching::new(&handles, &counts),
             idle_times: Arc::new(IdleTimeService::new(&handles, &copy, &streams)),
             dumps: Dumps::new(dump_path, clock),

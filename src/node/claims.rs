@@ -240,6 +240,12 @@ impl Claim {
             .map(drop)
     }
 
+    /// Makes later changes of the saved state wait for the store.
+    pub(crate) const fn into_permanent(mut self) -> Self {
+        self.is_permanent = true;
+        self
+    }
+
     /// Saves `state`, as a delta if possible.
     async fn store(&self, state: Bytes, releases: bool) -> Result<(), ClaimError> {
         check_size(self.node.settings(), "state", &state, Setting::ValueMax)?;
@@ -294,12 +300,13 @@ impl Claim {
             return Ok(false);
         }
         let is_done = reply == Some(Reply::Integer(1));
+        // The end of the claim can cancel its owner's task, so that comes last.
+        let stored =
+            if is_done && awaits_store { self.node.await_store(since).await } else { Ok(()) };
         if ends_claim || !is_done {
             self.node.0.local_claims.end(&self.name, self.epoch);
         }
-        if is_done && awaits_store {
-            self.node.await_store(since).await?;
-        }
+        stored?;
         let name = || String::from_utf8_lossy(&self.name).into_owned();
         is_done.then_some(true).ok_or_else(|| ClaimError::Lost { name: name(), epoch: self.epoch })
     }
@@ -315,7 +322,7 @@ impl Node {
     /// Claims a name with one write. Returns `None` if it is already owned, even by this process.
     ///
     /// This does not wait for the name to become free. `Node::vacant` reports the names that have
-    /// lost their owner.
+    /// lost their owner. In a trial of a release, which `QUORATE_TRIAL` marks, every name is owned.
     ///
     /// # Errors
     /// Fails if the name exceeds `cluster.key_max`, the state is full, a member runs an older
@@ -339,9 +346,10 @@ impl Node {
         name: &[u8],
         keep: Duration,
     ) -> Result<Option<Claim>, ClaimError> {
-        let mut claim = self.take_claim(name, keep, true).await?;
-        claim.iter_mut().for_each(|claim| claim.is_permanent = true);
-        Ok(claim)
+        if self.is_trial() {
+            return Ok(None);
+        }
+        Ok(self.take_claim(name, keep, true).await?.map(Claim::into_permanent))
     }
 
     /// Claims a name for quorate's own use, as for a room. Its saves do not wait for the store. The

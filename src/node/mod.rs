@@ -111,6 +111,7 @@ pub(crate) mod system;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod tunnels;
 mod users;
 mod vacant_claims;
@@ -203,6 +204,7 @@ struct Inner {
     // Requests.
     copy: LocalCopy,
     patterns: Patterns,
+    is_trial: bool,
     acl: Arc<Acl>,
     notifier: Arc<Notifier>,
     caching: Caching,

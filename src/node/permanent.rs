@@ -57,6 +57,13 @@ impl Node {
         Some(command::Error::Text(text.into()))
     }
 
+    /// Removes the bound values of this node that refused `requests` would have removed, as after
+    /// any failed removal.
+    #[doc(hidden)]
+    pub fn record_refused(&self, requests: &[Request]) {
+        self.consensus().record_failed(requests);
+    }
+
     /// Returns the value to pass to [`Node::await_store`] for writes that are submitted now.
     #[doc(hidden)]
     #[must_use]
@@ -121,6 +128,7 @@ fn is_permanent_operation(operation: &Operation, is_transient: &dyn Fn(&Bytes) -
         | Command::Script(ScriptCommand::Load { .. })
         | Command::Cluster(ClusterCommand::Guard { .. }) => false,
         Command::Script(ScriptCommand::Run(run)) => !run.is_read_only && are_permanent(&run.keys),
+        Command::Set(SetCommand::Move { .. }) => true,
         Command::Key(KeyCommand::Delete { keys }) => is_unbound && are_permanent(keys),
         Command::Expire(ExpireCommand::Set { key, .. })
         | Command::Hash(HashCommand::Delete { key, .. })

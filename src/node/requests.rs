@@ -29,7 +29,7 @@ use super::deferred::AwaitCounts;
 use super::dumps::Dumps;
 use super::reads::Freshness;
 use super::script_pubsub::{PubSubExchange, count_before_pubsub};
-use super::{Bound, DurableError, Error, Node, operator, script_messages, streams};
+use super::{Bound, DurableError, Error, Node, operator, script_messages, streams, trial};
 use crate::node::listings::access;
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
@@ -126,6 +126,7 @@ impl Node {
         if count_before_pubsub(self.consensus(), &requests, false) < count
             || batch_len(&requests) < count
             || access::reads_counts(&requests)
+            || self.0.is_trial && requests.iter().any(trial::takes_lock)
             || !access::written_rooms(&requests).is_empty()
         {
             return None;
@@ -190,8 +191,12 @@ impl Node {
         let are_permanent: Vec<_> = requests.iter().map(|it| self.is_permanent(it, b"")).collect();
         let has_permanent = are_permanent.contains(&true);
         if has_permanent && let Some(refusal) = self.store_refusal() {
-            let others = requests.into_iter().zip(&are_permanent).filter(|(_, it)| !**it);
-            let others = others.map(|(request, _)| request).collect();
+            let (refused, others): (Vec<_>, _) =
+                requests.into_iter().partition(|it| self.is_permanent(it, b""));
+            // Nothing has checked the permissions of a named user yet.
+            if caller.is_none_or(Caller::is_default) {
+                self.record_refused(&refused);
+            }
             let mut others = self.commit_bound_by(caller, others, deadline).await.into_iter();
             let reply = |is_permanent| match is_permanent {
                 true => Ok(refusal.clone().into()),
@@ -220,7 +225,11 @@ impl Node {
         let started = Instant::now();
         let execution = Execution { node: self, caller, deadline, replies: Vec::new() };
         // Boxed, or a caller's future would exceed the compiler's default recursion limit.
-        let replies = execution.run(requests).boxed().await;
+        let in_trial = self.0.is_trial.then(|| requests.clone());
+        let mut replies = execution.run(requests).boxed().await;
+        for (request, reply) in in_trial.iter().flatten().zip(&mut replies) {
+            reply.iter_mut().for_each(|reply| trial::refuse_locks(request, reply));
+        }
         let failed = replies.iter().filter(|reply| reply.is_err()).count();
         self.0.latencies.record(replies.len(), failed, started.elapsed());
         replies
@@ -307,6 +316,11 @@ impl Node {
                 streams::wait_for_entries(self, operation, interrupt).boxed().await?,
                 None,
             ));
+        }
+        if !is_pop(&operation)
+            && let Some(refusal) = self.store_refusal()
+        {
+            return Ok((refusal.into(), None));
         }
         let since = self.serving_formation();
         let (interrupt_tx, interrupt_rx) = oneshot::channel();
@@ -635,6 +649,10 @@ fn batch_len(requests: &[Request]) -> usize {
     requests.iter().take_while(fits).count().max(1)
 }
 
+const fn is_pop(operation: &Operation) -> bool {
+    matches!(&operation.command, Command::List(ListCommand::Blocking(command)) if command.is_pop())
+}
+
 async fn wait(
     consensus: Consensus,
     caller: Option<Caller>,
@@ -643,8 +661,7 @@ async fn wait(
 ) -> Result<(Reply, Option<Receipt>), quorate_cluster::Error> {
     let is_consumer = matches!(&operation.command,
         Command::List(ListCommand::Blocking(command)) if command.is_group_read());
-    let is_pop = matches!(&operation.command,
-        Command::List(ListCommand::Blocking(command)) if command.is_pop());
+    let is_pop = is_pop(&operation);
     let mut cause = None;
     loop {
         let reply = consensus.claim_for(caller.as_ref(), operation.clone()).await?;

@@ -8,7 +8,7 @@ const { EventEmitter } = require("node:events");
 const { surplusOf } = require("./client/arguments.cjs");
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { QuorateError } = require("./error.cjs");
-const { PATIENT } = require("./handle.cjs");
+const { INTERNAL, PATIENT } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { LostMessages } = require("./matchmaking/lost-messages.cjs");
@@ -43,20 +43,26 @@ const OVERLAPPING_MAX = 3;
 /** The keys by which Colyseus 0.15 and early 0.16 count rooms and joins, and queue the joins that wait for a new room. */
 const OLD_COUNTS = /^(roomcount$|c:|ch:|l:)/;
 
-/**
- * Gives `meanwhile` if Colyseus has made the call during an outage. It catches no error of these counts, so the process would end
- * with all its rooms. Its next step fails too, and refuses the join.
- */
-const tolerant = (key, call, meanwhile) =>
-  typeof key === "string" && OLD_COUNTS.test(key) && isCalledByColyseus()
-    ? call.catch((error) => (isOutage(error) ? meanwhile : Promise.reject(error)))
-    : call;
+/** Colyseus' other keys, whose writes it expects never to reject. */
+const OWN_KEYS = /^(colyseus:nodes$|swept:|roomhistory$)/;
 
-/** RedisPresence hands `resolve` to Redis as the callback: these calls never reject, they resolve with the error. */
-const settled = (promise) =>
-  promise.then(
+/**
+ * Does a command. If Colyseus counts with it, it waits for no store, and gives `meanwhile` during an outage. Colyseus catches no
+ * error of these counts, so the process would end with all its rooms. Its next step fails too, and refuses the join.
+ */
+const tolerant = (handle, words, meanwhile) =>
+  typeof words[1] === "string" && OLD_COUNTS.test(words[1]) && isCalledByColyseus()
+    ? handle.command(words, PATIENT | INTERNAL).catch((error) => (isOutage(error) ? meanwhile : Promise.reject(error)))
+    : handle.command(words);
+
+/**
+ * RedisPresence hands `resolve` to Redis as the callback, so these commands resolve with their error. An outage still rejects a
+ * game's own write, because games do not check the result, and would take the write for done.
+ */
+const settled = (handle, words) =>
+  handle.command(words).then(
     () => null,
-    (error) => error,
+    (error) => (isOutage(error) && ![OLD_COUNTS, OWN_KEYS].some((keys) => keys.test(String(words[1]))) ? Promise.reject(error) : error),
   );
 
 /**
@@ -196,15 +202,15 @@ class ClusterPresence extends Leaderboard {
   }
 
   set(key, value) {
-    return refusal("set", arguments, 2) ?? settled(this.handle.command(["SET", key, value]));
+    return refusal("set", arguments, 2) ?? settled(this.handle, ["SET", key, value]);
   }
 
   setex(key, value, seconds) {
-    return refusal("setex", arguments, 3) ?? settled(this.handle.command(["SETEX", key, seconds, value]));
+    return refusal("setex", arguments, 3) ?? settled(this.handle, ["SETEX", key, seconds, value]);
   }
 
   expire(key, seconds) {
-    return refusal("expire", arguments, 2) ?? settled(this.handle.command(["EXPIRE", key, seconds]));
+    return refusal("expire", arguments, 2) ?? settled(this.handle, ["EXPIRE", key, seconds]);
   }
 
   get(key) {
@@ -218,11 +224,11 @@ class ClusterPresence extends Leaderboard {
     // Colyseus 0.15 resets a count in each `define`, and does not wait for that. The server may be far from listening.
     const firstCall = this.handle.shared.servers?.firstCall;
     if (firstCall && String(key).startsWith("c:") && isCalledByColyseus()) return firstCall.then(() => this.del(key));
-    return settled(this.handle.command(["DEL", key]));
+    return settled(this.handle, ["DEL", key]);
   }
 
   sadd(key, value) {
-    return refusal("sadd", arguments, 2) ?? settled(this.handle.command(["SADD", key, value]));
+    return refusal("sadd", arguments, 2) ?? settled(this.handle, ["SADD", key, value]);
   }
 
   smembers(key) {
@@ -262,7 +268,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   hincrby(key, field, value) {
-    return refusal("hincrby", arguments, 3) ?? tolerant(key, this.handle.command(["HINCRBY", key, field, value]), 0);
+    return refusal("hincrby", arguments, 3) ?? tolerant(this.handle, ["HINCRBY", key, field, value], 0);
   }
 
   async hincrbyex(key, field, value, expireInSeconds) {
@@ -329,11 +335,11 @@ class ClusterPresence extends Leaderboard {
   }
 
   incr(key) {
-    return refusal("incr", arguments, 1) ?? tolerant(key, this.handle.command(["INCR", key]), 1);
+    return refusal("incr", arguments, 1) ?? tolerant(this.handle, ["INCR", key], 1);
   }
 
   decr(key) {
-    return refusal("decr", arguments, 1) ?? tolerant(key, this.handle.command(["DECR", key]), 0);
+    return refusal("decr", arguments, 1) ?? tolerant(this.handle, ["DECR", key], 0);
   }
 
   llen(key) {
@@ -345,7 +351,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   lpush(key, ...values) {
-    return tolerant(key, this.handle.command(["LPUSH", key, ...values]), 0);
+    return tolerant(this.handle, ["LPUSH", key, ...values], 0);
   }
 
   rpop(key) {
@@ -357,7 +363,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   brpop(...args) {
-    return tolerant(args[0], this.handle.command(["BRPOP", ...args]), null);
+    return tolerant(this.handle, ["BRPOP", ...args], null);
   }
 
   setMaxListeners(number) {

@@ -228,24 +228,22 @@ impl Call {
             && !matches!(self, Self::Presence { flags, .. } if flags.is_background())
     }
 
-    /// Returns `true` for a write whose answer may have to wait for the store.
-    pub(crate) fn is_permanent(&self, presence: &ClusterPresence, key_prefix: &[u8]) -> bool {
-        let has_permanent = |commands: &[ParseResult], flags: CallFlags| {
-            let operations = operations(commands, flags);
-            let request = Request::Transaction { watched: Vec::new(), operations };
-            presence.node().is_permanent(&request, key_prefix)
-        };
-        if let Self::Presence { request, class: Class::Write, flags, .. } = self {
-            !flags.is_internal() && presence.is_permanent(request, key_prefix)
+    /// Returns the request of a write, unless that is one of quorate's own records.
+    pub(crate) fn write_of_game(&self, presence: &ClusterPresence) -> Option<Request> {
+        let (commands, flags) = if let Self::Presence { request, class, flags, .. } = self {
+            let is_wanted = *class == Class::Write && !flags.is_internal();
+            return is_wanted.then(|| presence.request_of(request))?;
         } else if let Self::Transaction { commands, flags } = self {
-            !flags.is_internal() && has_permanent(commands, *flags)
+            (&commands[..], *flags)
         } else if let Self::Command { command, flags, .. } = self {
-            self.class() == Class::Write
-                && !flags.is_internal()
-                && has_permanent(std::slice::from_ref(command), *flags)
+            (std::slice::from_ref(command), *flags)
         } else {
-            false
-        }
+            return None;
+        };
+        (self.class() == Class::Write && !flags.is_internal()).then(|| Request::Transaction {
+            watched: Vec::new(),
+            operations: operations(commands, flags),
+        })
     }
 
     /// Returns `true` for a read that is too expensive to be run by every replica.

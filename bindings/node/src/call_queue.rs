@@ -26,6 +26,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
 use quorate::Node;
+use quorate::command::Request;
 use quorate::ids::FormationId;
 use quorate::presence::driver::ClusterDriver;
 use quorate::presence::{self, ClusterPresence, Pipeline, Running};
@@ -356,8 +357,9 @@ impl CallQueue {
         None
     }
 
-    fn is_permanent(&self, job: &Job) -> bool {
-        job.call.is_permanent(&self.presence, self.key_prefix.as_bytes())
+    fn permanent_write(&self, job: &Job) -> Option<Request> {
+        let request = job.call.write_of_game(&self.presence);
+        request.filter(|it| self.node.is_permanent(it, self.key_prefix.as_bytes()))
     }
 
     /// Fails the waiting permanent writes, if the store would not take them.
@@ -367,10 +369,14 @@ impl CallQueue {
             && let Some(refusal) = self.node.store_refusal()
         {
             let refusal = Value::Error(Failure::from_text(refusal.to_string()));
-            let pending = std::mem::take(&mut self.pending).into_iter();
-            let (refused, others): (VecDeque<_>, _) = pending.partition(|it| self.is_permanent(it));
-            self.pending = others;
-            self.answer(refused.into_iter().map(|job| (job.number, refusal.clone())));
+            for job in std::mem::take(&mut self.pending) {
+                if let Some(request) = self.permanent_write(&job) {
+                    self.node.record_refused(&[request]);
+                    self.port.answer(job.number, refusal.clone());
+                } else {
+                    self.pending.push_back(job);
+                }
+            }
         }
     }
 
@@ -419,7 +425,8 @@ impl CallQueue {
     fn launch(&mut self, class: Class, len: usize, future: BoxFuture<'static, Vec<Value>>) {
         let holds_messages = self.pending.iter().take(len).any(|job| job.call.holds_messages());
         let permanent = (class == Class::Write && self.node.may_await_store()).then(|| {
-            let are_permanent = self.pending.iter().take(len).map(|job| self.is_permanent(job));
+            let are_permanent =
+                self.pending.iter().take(len).map(|job| self.permanent_write(job).is_some());
             (are_permanent.collect(), self.node.serving_formation())
         });
         let numbers = self.pending.drain(..len).map(|job| job.number).collect();

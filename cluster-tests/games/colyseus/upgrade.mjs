@@ -76,7 +76,7 @@ async function rollOut(release) {
 
 async function raiseLevel() {
   await games[0].ask("node", "command", "QUORATE.UPGRADE");
-  assert.equal(await level(), 5);
+  assert.equal(await level(), 6);
   // Owners defer their counts only after a while without a reader, so no query is made until one has.
   const isDeferred = async (owner) => {
     if ((await anyGame().ask("loggedClients", owner.roomId)) === 2) return false;

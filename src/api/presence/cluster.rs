@@ -145,11 +145,11 @@ impl ClusterPresence {
         Self { awaits_store: false, ..self }
     }
 
-    /// See [`Node::is_permanent`].
+    /// Returns the request that `call` makes, if it can be parsed.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_permanent(&self, call: &Asked, key_prefix: &[u8]) -> bool {
-        self.parse(call).is_ok_and(|it| self.node().is_permanent(&it.request, key_prefix))
+    pub fn request_of(&self, call: &Asked) -> Option<Request> {
+        Some(self.parse(call).ok()?.request)
     }
 
     /// Returns the underlying node.

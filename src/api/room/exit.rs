@@ -20,7 +20,7 @@ use super::room_seat::RoomSeat;
 use super::rules::Game;
 use super::runner::Runner;
 use super::save::{Notice, Save};
-use super::saver::RETRY_DELAY;
+use super::saver::{RETRY_DELAY, await_upload};
 use super::wire::{Ending, shorten};
 use crate::api::{Error, ErrorKind, Result};
 use crate::node::Claim;
@@ -57,6 +57,11 @@ pub(super) struct Finished(Box<dyn Game>);
 impl Finished {
     pub(super) async fn see_off(mut self) {
         let core = self.0.core();
+        if core.hold.is_active()
+            && await_upload(&core.node, None, core.node.serving_formation()).await.is_err()
+        {
+            return;
+        }
         core.is_held = false;
         core.hold.release(core.last_output);
         core.seats.iter_mut().for_each(RoomSeat::confirm_all);

@@ -70,7 +70,8 @@ pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     const PLAYS_WHEN_CUT_OFF: bool = false;
     /// Whether the room's outputs wait until a save has them, so that a crash undoes nothing that a
     /// player has seen. That takes a write, and on a single machine with a store an upload. While
-    /// the room cannot be saved or that store is down, its players get nothing.
+    /// the room cannot be saved or that store is down, its players get nothing, and in the second
+    /// case its timers stand still.
     ///
     /// With the default, `None`, they wait unless the room has a game loop or plays on when it is
     /// cut off. A loop is a timer from `Context::every` that fires at least four times a second.

@@ -244,14 +244,15 @@ impl RoomCore {
         }
         let Some(before) = self.before_event.take() else { return false };
         self.seats.iter_mut().for_each(|seat| seat.burst = 0);
-        if self.needs_durable_save || self.rules().hold_output.unwrap_or_else(|| !self.has_loop()) {
+        if self.needs_durable_save || self.holds_outputs() {
             self.hold.add(before, self.last_output);
         }
         true
     }
 
-    fn has_loop(&self) -> bool {
-        self.timers.values().any(|timer| timer.period.is_some_and(|it| it <= LOOP_PERIOD_MAX))
+    fn holds_outputs(&self) -> bool {
+        let is_loop = |timer: &Timer| timer.period.is_some_and(|it| it <= LOOP_PERIOD_MAX);
+        self.rules().hold_output.unwrap_or_else(|| !self.timers.values().any(is_loop))
     }
 
     /// Sends the outputs to the seats, unless they wait for a save.
@@ -286,6 +287,13 @@ impl RoomCore {
 
     /// Ends a seat, and keeps its player's place for `keep`.
     pub(super) fn end_seat(&mut self, index: usize, ending: Ending, keep: Duration) {
+        // The end of a call tells its caller that it has succeeded, even without a reply.
+        if self.seats[index].player.is_empty() && ending == Ending::Done && self.holds_outputs() {
+            let before = self.before_event.unwrap_or(self.last_output);
+            self.last_output.1 += 1;
+            self.hold.add(before, self.last_output);
+            self.seats[index].ends_after = self.last_output;
+        }
         let seat = &mut self.seats[index];
         if seat.is_player() {
             self.annex.roster.unseat(&seat.player, seat.progress.handled, self.clock.now(), keep);

@@ -79,6 +79,8 @@ pub(super) struct RoomSeat {
     /// Once the player has joined again, when this seat ends at the latest.
     replaced_at: Option<Duration>,
     pub(super) progress: Progress,
+    /// The seat hears of its end only once this output of the room may be sent.
+    pub(super) ends_after: OutputId,
     /// The progress in the latest save that was begun, and in the latest that succeeded.
     saving: Option<Progress>,
     saved: Option<Progress>,
@@ -476,7 +478,7 @@ impl RoomSeat {
     }
 
     /// Sends what must come after the outputs.
-    fn send_progress(&mut self) {
+    fn send_progress(&mut self, limit: OutputId) {
         self.has_news = false;
         let (Some(connection), Some(saved)) = (&mut self.connection, &self.saved) else { return };
         let Connection { port, is_legacy, told, is_told_of_successor, written, .. } = connection;
@@ -491,7 +493,7 @@ impl RoomSeat {
         told.handled = saved.handled;
         if let (None, Some(ending)) = (&told.ending, &saved.ending) {
             // The end comes after the outputs that are withheld.
-            self.has_news = *written < self.outputs.len();
+            self.has_news = *written < self.outputs.len() || self.ends_after > limit;
             if !self.has_news {
                 port.send(ToSeat::End(ending.clone()));
                 told.ending = Some(ending.clone());
@@ -529,7 +531,7 @@ pub(super) fn flush(seats: &mut [RoomSeat], clock: RoomClock, limit: OutputId) {
             rest = others;
         }
     }
-    seats.iter_mut().filter(|seat| seat.has_news).for_each(RoomSeat::send_progress);
+    seats.iter_mut().filter(|seat| seat.has_news).for_each(|seat| seat.send_progress(limit));
 }
 
 impl Connection {

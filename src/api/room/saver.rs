@@ -27,12 +27,15 @@ use super::listing::Entry;
 use super::room_core::RoomCore;
 use super::room_seat::RoomSeat;
 use super::rules::Game;
-use super::save::Save;
+use super::save::{Annex, Save};
 use super::wire::OutputId;
 use crate::api::{Error, ErrorKind, Result};
 use crate::node::{Claim, DurableError, Node};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The timers stand still once outputs have waited this long for an upload, so that no player loses a
+/// turn that the room has not shown.
+const UPLOAD_PATIENCE: Duration = Duration::from_secs(3);
 const UPLOAD_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a room waits for a save that a full cluster refuses.
 const FULL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,6 +45,7 @@ struct Written {
     /// The encoded save, if one was due.
     saved: Option<Result<Bytes>>,
     since: FormationId,
+    began_at: Duration,
     /// Whether the save began after the game asked for one.
     ends_hold: bool,
     /// Whether the game or a seat waits for the save.
@@ -60,17 +64,24 @@ async fn write_save(
 ) -> Result<Bytes> {
     claim.save(save.clone()).await?;
     if let Some(since) = durable_since {
-        await_upload(&kind.node, claim, since).await?;
+        await_upload(&kind.node, Some(claim), since).await?;
     }
     Ok(save)
 }
 
 /// Waits until the saves so far would survive the loss of this machine, also while the store is down.
-async fn await_upload(node: &Node, claim: &Claim, since: FormationId) -> Result<()> {
+/// The loss of `claim` ends the wait.
+pub(super) async fn await_upload(
+    node: &Node,
+    claim: Option<&Claim>,
+    since: FormationId,
+) -> Result<()> {
     loop {
         match node.consensus().await_slow_upload(since).await {
             // The node logs why.
-            Err(DurableError::NotStored(_)) if !claim.is_lost() => sleep(UPLOAD_RETRY_DELAY).await,
+            Err(DurableError::NotStored(_)) if !claim.is_some_and(Claim::is_lost) => {
+                sleep(UPLOAD_RETRY_DELAY).await
+            }
             outcome => return Ok(outcome?),
         }
     }
@@ -89,6 +100,8 @@ pub(super) struct Saver {
     write: Option<JoinHandle<Written>>,
     /// The wait for an upload, which gives the last of the held outputs that are then safe.
     upload: JoinSet<Option<OutputId>>,
+    /// From when that wait is yet to be taken out of the timers.
+    stalls_at: Duration,
     /// The formation in which the last save began that has succeeded.
     saved_in: FormationId,
     /// Dropping this ends the wait of that write for the saves of other rooms.
@@ -115,6 +128,7 @@ impl Saver {
             retry_at: Duration::ZERO,
             write: None,
             upload: JoinSet::new(),
+            stalls_at: now,
             batching: None,
             is_dirty: false,
             listed: None,
@@ -155,7 +169,7 @@ impl Saver {
         if game.core().is_finished {
             let stored = Save::decode(&self.stored)?;
             let mut save = game.core().begin_save(stored.state);
-            save.annex = stored.annex;
+            save.annex = Annex { holds_outputs: save.annex.holds_outputs, ..stored.annex };
             save.annex.history = History::default();
             return Ok(save);
         }
@@ -227,7 +241,7 @@ impl Saver {
                 }
                 entry => entry,
             };
-            Written { saved, since, ends_hold, is_awaited, input_cost, listed }
+            Written { saved, since, began_at: now, ends_hold, is_awaited, input_cost, listed }
         }));
     }
 
@@ -255,6 +269,12 @@ impl Saver {
 
     /// Releases the held outputs whose save is safe. Joins and later saves do not wait for that.
     fn release_outputs(&mut self, context: &mut Context<'_>, core: &mut RoomCore) {
+        if !self.upload.is_empty()
+            && let Some(stall) = core.clock.now().checked_sub(self.stalls_at)
+        {
+            self.stalls_at += stall;
+            core.skip(stall);
+        }
         while let Some(last) = core.hold.awaits_upload() {
             if !core.node.needs_upload() {
                 self.upload = JoinSet::new();
@@ -263,8 +283,10 @@ impl Saver {
             if self.upload.is_empty() {
                 let (node, claim) = (core.node.clone(), Arc::clone(&self.claim));
                 let since = self.saved_in;
-                let upload =
-                    async move { await_upload(&node, &claim, since).await.ok().map(|()| last) };
+                self.stalls_at = core.clock.now() + UPLOAD_PATIENCE;
+                let upload = async move {
+                    await_upload(&node, Some(&claim), since).await.ok().map(|()| last)
+                };
                 self.upload.spawn(core.node.task("upload of a room").watch(upload));
             }
             match self.upload.poll_join_next(context) {
@@ -276,11 +298,11 @@ impl Saver {
     }
 
     fn end_write(&mut self, written: Written, core: &mut RoomCore) {
-        let Written { saved, since, ends_hold, is_awaited, input_cost, listed } = written;
+        let Written { saved, since, began_at, ends_hold, is_awaited, input_cost, listed } = written;
         let now = core.clock.now();
-        let room = || self.kind.path(&core.id);
+        let room = self.kind.path(&core.id);
         if let Err(error) = &listed {
-            tracing::warn!(room = room(), %error, "a room is not listed");
+            tracing::warn!(room, %error, "a room is not listed");
             self.retry_at = now + RETRY_DELAY;
         }
         self.listed = listed.ok();
@@ -291,6 +313,8 @@ impl Saver {
                 core.hold.end_save(true);
                 if ends_hold && core.needs_durable_save {
                     core.hold.release(core.last_output);
+                    self.upload = JoinSet::new();
+                    core.skip(now.saturating_sub(began_at + UPLOAD_PATIENCE));
                 }
                 core.is_held &= !ends_hold;
                 core.needs_durable_save &= !ends_hold;
@@ -302,7 +326,7 @@ impl Saver {
             Some(Err(error)) => {
                 core.hold.end_save(false);
                 if self.save_failure.is_none() {
-                    tracing::warn!(room = room(), %error, "a room is not saved");
+                    tracing::warn!(room, %error, "a room is not saved");
                 }
                 // A later event may repair the state, but a room that waits for a save gets none.
                 self.gives_up_at = match (error.kind(), error.code()) {

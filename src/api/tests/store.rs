@@ -26,7 +26,12 @@ impl Room for Table {
         if event == Event::Created && self.has_loop {
             room.every("tick", Duration::from_millis(100));
         }
+        if matches!(event, Event::Timer(_)) && !self.has_loop {
+            room.save();
+            return room.set_metadata(&true);
+        }
         let Event::Input(_, saves) = event else { return Ok(()) };
+        room.after("turn", Duration::from_secs(4));
         if saves {
             room.save();
         }
@@ -67,6 +72,8 @@ async fn players_join_during_an_outage_and_nothing_unsaved_is_confirmed() -> Res
     rooms.join("turns", "bob").await?;
     rooms.create("new", Table { has_loop: false }).await?;
     assert!(seats.iter_mut().all(|seat| seat.next().now_or_never().is_none()));
+
+    assert_eq!(rooms.find("turns").await?.unwrap().metadata::<Option<bool>>()?, None);
 
     std::fs::rename(&away, &store).unwrap();
     for (seat, saves) in seats.iter_mut().zip([false, true]) {

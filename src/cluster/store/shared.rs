@@ -139,6 +139,9 @@ pub(crate) struct Notes {
     pub(super) journal_address: Option<String>,
     /// On a light node, the address of the store that its gateway uses.
     pub(super) gateways_address: Option<String>,
+    pub(super) has_heard_gateway: bool,
+    /// On a light node, the voters of which its gateway has said that they are spread over machines.
+    pub(super) spread_voters: Option<Vec<BTreeSet<NodeId>>>,
     /// The tenure and snapshot of a chain that was found to be ahead of this node's log.
     pub(super) newer_chain: Option<(FormationId, Run)>,
     /// The formation and index of the state that this node has brought along from another cluster.

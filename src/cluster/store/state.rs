@@ -48,6 +48,13 @@ impl FleetStore {
         if notes.state.failure != failure {
             tracing::debug!(?failure, "the store's health has changed");
         }
+        // That failure hinders no upload, so it does not count towards the length of another.
+        let is_harmless = |it: &Option<StoreFailure>| {
+            it.as_ref().is_some_and(|it| it.kind == FailureKind::NotPruned)
+        };
+        if is_harmless(&notes.state.failure) && !is_harmless(&failure) {
+            notes.failing_since = None;
+        }
         notes.failing_since =
             failure.as_ref().map(|_| notes.failing_since.unwrap_or_else(Instant::now));
         notes.state.failure = failure;
@@ -119,6 +126,7 @@ impl FleetStore {
             Ok(Answer::StoreState(answer)) => {
                 let (address, state) = *answer;
                 self.notes.lock().gateways_address = address;
+                self.notes.lock().has_heard_gateway = true;
                 self.adopt_state(state);
             }
             Err(transport::Error::NoAnswer) => {

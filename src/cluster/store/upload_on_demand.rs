@@ -6,7 +6,7 @@
 //! the store has confirmed, counts as proof.
 //!
 //! The voters are spread if no machine has a majority of them, which a replica knows without a
-//! message. Two nodes share a machine if they have the same kernel or, where that is unknown, the
+//! message. A light node asks its gateway once for each set of voters. Two nodes share a machine if they have the same kernel or, where that is unknown, the
 //! same host name. Copies on observers do not count. An upload counts once the store has confirmed
 //! a head whose chain reaches the leader's commit index in the caller's formation, and is not known
 //! to be damaged.
@@ -23,6 +23,7 @@
 //!
 //! Once a wanted entry has waited for 5 s, all requests fail at once until that entry is stored.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -109,20 +110,17 @@ impl FleetStore {
             })
     }
 
+    fn light_voters(&self) -> Option<Vec<BTreeSet<NodeId>>> {
+        self.replica.with_mirror(|it| it.position.voters.clone())
+    }
+
     /// Returns `true` if a commit proves that two machines have the entry.
     pub(crate) fn has_spread_votes(&self) -> bool {
         let state = &self.replica.state;
         if state.is_light() {
-            let configs = self.replica.with_mirror(|it| it.position.voters.clone());
-            let replicas = state.replicas().borrow().clone();
-            let place = |id: &NodeId| {
-                replicas.values().find(|it| it.node == *id).map(|it| (it.node, &it.placement))
-            };
-            return configs.is_some_and(|configs| {
-                let mut placed = configs.iter().map(|it| it.iter().map(place).collect());
-                !configs.is_empty()
-                    && placed.all(|it: Option<Vec<_>>| it.is_some_and(|it| self.is_spread(&it)))
-            });
+            // It does not know the voters' kernels, so only its gateway can tell.
+            let voters = self.light_voters();
+            return voters.is_some() && self.notes.lock().spread_voters == voters;
         }
         // The applied voters have all earlier entries, but newer ones may have committed the last.
         let newest = self.replica.membership();
@@ -146,10 +144,9 @@ impl FleetStore {
     /// Returns `false` while a fleet that had no store cannot begin to use one, as during the deploy
     /// that adds the setting. Its writes are then as safe as they were before.
     pub(crate) fn is_in_use(&self) -> bool {
-        let has_heard = self.gateway_asked_at.try_lock().is_ok_and(|it| it.is_some());
         self.used_address().is_some()
             || self.failure_kind() == Some(FailureKind::NoSnapshot)
-            || self.replica.state.is_light() && !has_heard
+            || self.replica.state.is_light() && !self.notes.lock().has_heard_gateway
     }
 
     /// Returns why uploads fail, if they have done so for longer than a caller waits.
@@ -163,11 +160,11 @@ impl FleetStore {
     pub(crate) async fn secure(&self, formation: FormationId, may_forward: bool) -> Durability {
         let replica = &self.replica;
         let is_light = replica.state.is_light();
+        if self.has_spread_votes() {
+            return Durability::Committed;
+        }
         if !is_light && self.address().is_none() {
             return Durability::NoStore;
-        }
-        if !is_light && !self.needs_upload() {
-            return Durability::Committed;
         }
         if !is_light && replica.is_leader() {
             return self.await_upload(formation).await;
@@ -182,6 +179,7 @@ impl FleetStore {
         };
         let call = Call::Secure { may_forward: is_light };
         let mut gateway = replica.uplink.gateway.subscribe();
+        let voters = self.light_voters();
         let answer = tokio::select! {
             biased;
             answer = replica.links.call_in(formation, &peer, &call, ANSWER_TIMEOUT).boxed() => answer,
@@ -189,7 +187,12 @@ impl FleetStore {
             _changed = gateway.changed() => return Durability::NoLeader,
         };
         match answer {
-            Ok(Answer::Secured(durability)) => durability,
+            Ok(Answer::Secured(durability)) => {
+                if durability == Durability::Committed && voters == self.light_voters() {
+                    self.notes.lock().spread_voters = voters;
+                }
+                durability
+            }
             Ok(_) | Err(_) => Durability::NoLeader,
         }
     }

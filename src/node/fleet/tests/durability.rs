@@ -158,6 +158,8 @@ async fn in_an_outage_no_permanent_write_succeeds_and_matchmaking_goes_on() {
     let fleet = setup(&[(1, 0), (1, 1)]).await;
     for node in &fleet.nodes {
         let claim = node.claim(node.id().to_string().as_bytes()).await.unwrap().unwrap();
+        let online = Command::parse(&["SADD", "online", "ann"].map(Bytes::from)).unwrap();
+        node.bound().command(online).await.unwrap();
         exec(node, "DEL jobs").await;
         exec(node, "RPUSH jobs a b").await;
         fleet.memory.set_fault(Some(Fault::Down));
@@ -165,6 +167,16 @@ async fn in_an_outage_no_permanent_write_succeeds_and_matchmaking_goes_on() {
         let Reply::Error(refusal) = exec(node, "LPOP jobs").await else { panic!("it has popped") };
         assert!(refusal.to_string().starts_with("MISCONF"), "{refusal}");
         assert_eq!(exec(node, "LLEN jobs").await, Reply::Integer(2));
+        let words = ["BLMOVE", "jobs", "active", "LEFT", "LEFT", "0"].map(Bytes::from);
+        let operation = Operation::new(0, Command::parse(&words).unwrap());
+        assert!(matches!(node.wait(operation, std::future::pending()).await, Ok(Reply::Error(_))));
+        assert!(matches!(exec(node, "SREM online ann").await, Reply::Error(_)));
+        let is_removed = async {
+            while exec(node, "SCARD online").await != Reply::Integer(0) {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), is_removed).await.unwrap();
         assert!(matches!(claim.save("bids".into()).await, Err(ClaimError::Refused(_))));
         assert_eq!(exec(node, "HSET roomcaches a b").await, Reply::Integer(1));
         assert_eq!(exec(node, "HDEL roomcaches a").await, Reply::Integer(1));
@@ -228,10 +240,11 @@ async fn a_wait_outlasts_the_leader() {
 #[tokio::test(start_paused = true)]
 async fn three_machines_do_not_wait_for_the_store() {
     let fleet = setup(&[(1, 0), (2, 0), (3, 0), (4, 0)]).await;
-    wait_until("the votes are spread", || !fleet.nodes.iter().any(Node::needs_upload)).await;
+    wait_until("the votes are spread", || !fleet.nodes[..3].iter().any(Node::needs_upload)).await;
     fleet.memory.set_fault(Some(Fault::Down));
     for node in &fleet.nodes {
         exec(node, "INCR gold").await;
+        assert!(!node.needs_upload(), "a light node asks only once");
         assert_eq!(node.durable().await, Ok(()));
     }
 }
