@@ -192,6 +192,8 @@ def kill_and_start(fleet, pods, writes):
     first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
     reported = reported_time(pods)
     assert reported <= first_lost, (reported, first_lost)
+    # The pods share a kernel, so by default each write has waited for the store.
+    assert "store_loss" in fleet.options or max(counts(calls))[0] <= kept, "an acknowledged write is lost"
     return pause, killed - first_lost, killed - reported
 
 
@@ -209,6 +211,7 @@ def kill_twelve(fleet):
 def large(fleet):
     """Stops and kills a fleet with 200 MB of state."""
     values = {f"key-{number}": secrets.token_urlsafe(45_000) for number in range(3_400)}
+    fleet.options = "store_loss=2s"
     pods = fleet.start(3)
     for key, value in values.items():
         pods[0].call(f"SET {key} {value}")
@@ -249,6 +252,8 @@ def pair(fleet, role, fault):
 
 
 def outage(fleet, fault):
+    # With this setting, pods on one kernel go on as three machines would.
+    fleet.options = "store_loss=2s"
     pods = fleet.start(3)
     seconds = int(os.environ.get("OUTAGE_SECONDS", "25")) if fault == "down" else 25
     memory = []
@@ -385,7 +390,8 @@ def overlap(fleet, fault):
     first, _, first_end, _ = min((it for it in counts(calls) if it[3] is new), key=lambda it: it[2])
     assert last_old < first_end and problem([new], "may be lost"), (last_old, first_end)
     lost = max(value for value, _, _, pod in counts(calls) if pod is old) + 1 - first
-    return f"the new one serves {first_end - ended:.1f} s after the kill; {lost} writes lost, with a report"
+    assert lost <= 0, f"{lost} acknowledged writes are lost"
+    return f"the new one serves {first_end - ended:.1f} s after the kill, with every acknowledged write"
 
 
 def flaky(fleet):

@@ -11,6 +11,8 @@ export class Bucket {
   requests = 0;
   /** Returns how much longer a request with this body takes. @type {(body: Buffer) => number} */
   transferMs = () => 0;
+  /** An object that was written less than this long ago refuses a write, as on R2 and Google Cloud Storage. */
+  rewriteMs = 0;
   /** The variables with which a game uses this bucket as its store. */
   env;
   #objects = new Map();
@@ -53,8 +55,9 @@ export class Bucket {
     }
     if (headers["if-none-match"] && old) return { status: 412 };
     if (headers["if-match"] && headers["if-match"] !== old?.etag) return { status: 412 };
+    if (old && performance.now() - old.writtenAt < this.rewriteMs) return { status: 429 };
     const etag = `"${++this.#versions}"`;
-    this.#objects.set(name, { etag, body });
+    this.#objects.set(name, { etag, body, writtenAt: performance.now() });
     return { etag };
   }
 
