@@ -217,15 +217,12 @@ test("a small Buffer makes a small save without its neighbours, whatever size th
   }
 });
 
-test("a pooled Buffer is refused beside a view of its bytes, and so is a subclass with the name of its base", () => {
+test("a pool, Buffers that overlap in it, and a subclass with the name of its base are refused", () => {
   const bytes = Buffer.from("abc");
   const parts = [bytes.subarray(0, 1), bytes.subarray(1)];
   assert.deepEqual(move(holding(parts)).self.value, parts);
   assert.throws(() => save(holding([bytes, parts[1]])), /overlaps/);
   const views = [DataView, Uint8Array].map((View) => new View(bytes.buffer, bytes.byteOffset, bytes.length));
-  assert.throws(() => save(holding([bytes, views[0]])), /overlaps/);
-  assert.throws(() => save(holding([views[1], bytes])), /overlaps/);
-  const [first, second] = move(holding(views)).self.value;
-  assert.equal(first.buffer, second.buffer);
+  for (const value of [...views, bytes.buffer]) assert.throws(() => save(holding(value)), /unrelated data/);
   assert.throws(() => save(holding(new (class RegExp extends globalThis.RegExp {})("a"))), /leaveOut/);
 });

@@ -58,8 +58,6 @@ const [sizeOfMap, sizeOfSet] = [Map, Set].map(
   ({ prototype }) => /** @type {() => number} */ (Object.getOwnPropertyDescriptor(prototype, "size")?.get),
 );
 
-/** How a byte of a pool is saved: in the copy of a Buffer, or with the whole pool. */
-const [COPIED, SHARED] = [1, 2];
 const LONG_ARRAY = 128;
 const WASM_PAGE_BYTES = 65_536;
 const ONLY_FIELDS = {
@@ -107,23 +105,22 @@ function isDense(array) {
 const isPooled = (view) => Buffer.isBuffer(view) && isPool(view.buffer);
 
 /**
- * Notes the bytes of a pool that a view has. A Buffer is saved as a copy, so it must not share them with another view.
+ * Notes the bytes of a pool that a Buffer has. It is saved as a copy, so it must not share them with another.
  *
  * @param {ArrayBufferView} view
  * @param {import("./writer.cjs").Writer} writer
  */
 function claimInPool(view, writer) {
   const { buffer, byteOffset, byteLength } = view;
-  const isCopied = Buffer.isBuffer(view);
   // A scan has no memos. It needs none, because a view never changes its place.
   const taken = writer.memo?.(buffer, () => new Uint8Array(buffer.byteLength));
   const own = taken?.subarray(byteOffset, byteOffset + byteLength);
-  if (own?.includes(COPIED) || (isCopied && own?.includes(SHARED)))
+  if (own?.includes(1))
     writer.refuse(
-      isCopied ? "is a small Buffer that overlaps another" : "overlaps a small Buffer",
+      "is a small Buffer that overlaps another",
       "Copy it with Buffer.from, or make the Buffer with Buffer.alloc",
     );
-  own?.fill(isCopied ? COPIED : SHARED);
+  own?.fill(1);
 }
 
 /** Returns the fields that a view has beside its elements. @param {any} view */
@@ -268,6 +265,11 @@ const KINDS = [
     classNames: ["ArrayBuffer"],
     isFinal: true,
     write(memory, writer) {
+      if (isPool(memory))
+        return writer.refuse(
+          "is the pool of a small Buffer, with unrelated data of the process",
+          "Copy the bytes with new Uint8Array(bytes)",
+        );
       const specialty = specialtyOf(memory);
       return specialty ? writer.refuse(specialty) : writer.putBytes(new Uint8Array(memory));
     },
@@ -282,7 +284,7 @@ const KINDS = [
     isFinal: true,
     keys: fieldsOfView,
     write(view, writer) {
-      if (isPool(view.buffer)) claimInPool(view, writer);
+      if (isPooled(view)) claimInPool(view, writer);
       if (isPooled(view)) return writer.putBytes(/** @type {Buffer} */ (view).subarray());
       const type = VIEWS.findIndex(({ name }) => name === view.constructor.name);
       return [type, writer.put(view.buffer, "buffer"), view.byteOffset, view.length ?? view.byteLength];
