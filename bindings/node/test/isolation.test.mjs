@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import { ClusterDriver, ClusterPresence } from "quorate";
 import { meeting, NO_TEST, place, until } from "./cluster.mjs";
 
-const IMPORT = `import { ClusterDriver, ClusterPresence } from "${new URL("../index.mjs", import.meta.url)}";`;
+const IMPORT = `import { ClusterDriver, ClusterPresence, Node } from "${new URL("../index.mjs", import.meta.url)}";`;
 
 /** Writes a project with one file; returns its path. */
 function project(folder, name, text) {
@@ -76,7 +76,7 @@ for (const [options, env] of [
   });
 }
 
-test("the trial of a release joins no cluster, whatever its options say", async (t) => {
+test("the trial of a release joins no cluster, whatever its options say, and gets no claim", async (t) => {
   const folder = place();
   await game(t, folder, { cluster: "mine" });
   const file = project(
@@ -84,12 +84,12 @@ test("the trial of a release joins no cluster, whatever its options say", async 
     "release",
     `${IMPORT}
     const presence = new ClusterPresence({ cluster: "mine" });
-    console.log(await presence.incr("n"));
+    console.log(JSON.stringify([await presence.incr("n"), await new Node(presence).claim("job")]));
     await new ClusterDriver(presence).shutdown();`,
   );
   const env = environment(folder, { QUORATE_TRIAL: "1" });
   const { stdout } = await promisify(execFile)(process.execPath, [file], { env });
-  assert.equal(Number(stdout), 1);
+  assert.deepEqual(JSON.parse(stdout), [1, null]);
 });
 
 test("a server that boots after its shutdown joins again, and hears its topics", async () => {
