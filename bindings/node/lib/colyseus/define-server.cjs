@@ -7,7 +7,6 @@ const { QuorateError } = require("../error.cjs");
 const { ClusterPresence } = require("../presence.cjs");
 const { stepsAside } = require("./room/dev-mode.cjs");
 
-const SAVE_EVERY_MS = 1_000;
 /** The options of a node that may configure its cluster by hand, which excludes `isolateTests`. */
 const BY_HAND = ["seeds", "secret", "secretFile", "dataDir", "bootstrapExpect", "config"];
 
@@ -38,7 +37,7 @@ function defineServer(internals, attach, { quorate = {}, rooms = {}, ...options 
     packages,
     passSockets,
     flyReplay,
-    saveEveryMs = SAVE_EVERY_MS,
+    saveEveryMs,
     whenCutOff,
     ...ofNode
   } = quorate;

@@ -14,6 +14,7 @@ const { Internals } = require("../internals/colyseus/core.cjs");
 const { SAVE_EVERY_MIN_MS, checkPeriod, checkSwitches, refuseUnknown, wrong } = require("./options.cjs");
 
 const MOVE_EVERY_MIN_MS = 500;
+const SAVE_EVERY_MS = 1_000;
 
 /** @type {typeof import("./movable.cjs") | undefined} */
 let loaded;
@@ -86,7 +87,7 @@ function make(core, schema, coreVersion, schemaVersion) {
       exitOnHang = true,
       moveEveryMs = 0,
       crashEveryMs = 0,
-      saveEveryMs = 0,
+      saveEveryMs = SAVE_EVERY_MS,
       keepPublicAddress = false,
       passSockets = true,
       flyReplay = false,
