@@ -6,8 +6,9 @@
  * codes. Its text may change between releases, but its code does not. `node --disable-warning=CODE` hides the warnings
  * of one code.
  *
- * `QUORATE_IGNORED_OPTION`, `QUORATE_MODULE_COUNTER`, `QUORATE_NO_CALL_LOG`, `QUORATE_TURNS_NOT_HELD` and
- * `QUORATE_WALL_CLOCK_STEP` are no longer given, and will not get another meaning.
+ * `QUORATE_IGNORED_OPTION`, `QUORATE_MODULE_COUNTER`, `QUORATE_NO_CALL_LOG`, `QUORATE_OUTPUT_NOT_HELD`,
+ * `QUORATE_SAVE_NOT_STORED`, `QUORATE_TURNS_NOT_HELD` and `QUORATE_WALL_CLOCK_STEP` are no longer given, and will not get
+ * another meaning.
  */
 export type WarningCode =
   // Set-up
@@ -107,9 +108,8 @@ export type WarningCode =
    */
   | "QUORATE_MESSAGES_NOT_KEPT"
   /**
-   * A player has come back from a crash to a room that does not set `holdOutput`, and has no `onReconnect` or reliable
-   * clients. Its screen may show what the crash has undone. Set `holdOutput`, or send the prompt again in
-   * `onReconnect`.
+   * A player has come back from a crash to a room with a game loop, which has no `onReconnect` or reliable clients. Its
+   * screen may show what the crash has undone. Send the prompt again in `onReconnect`, or use `reliable`.
    */
   | "QUORATE_MESSAGES_NOT_UNDONE"
   /** A room comes from an older quorate, which saved less. The warning stops once the upgrade is over. */
@@ -124,8 +124,21 @@ export type WarningCode =
    * release.
    */
   | "QUORATE_REHEARSAL_DISCONNECT"
-  /** A room with `holdOutput` could not be saved, and plays on. Remove the cause that the warning names. */
-  | "QUORATE_OUTPUT_NOT_HELD"
+  /**
+   * A room's held output waits for the store or for a save that fails, so the room pauses. A player for whom too much
+   * waits is disconnected. Remove the cause that the warning names.
+   */
+  | "QUORATE_OUTPUT_WAITS"
+  /**
+   * A room without a game loop is saved ten times a second or more, because it holds its output. If it is a real-time
+   * game, set `holdOutput: false`.
+   */
+  | "QUORATE_OUTPUT_DELAYED"
+  /**
+   * A match has stood still since a crash, so its players were disconnected. Use `reliable` in the client, or send the
+   * prompt again in `onReconnect`.
+   */
+  | "QUORATE_MATCH_STALLED"
   /**
    * A room's pending reservations are too large to save them all. Send smaller options, return less from `onAuth`, or
    * set `maxClients`.
@@ -180,8 +193,8 @@ export type WarningCode =
    */
   | "QUORATE_NO_MONITOR"
   /**
-   * No process could restore a room after a crash, so its match is lost. Correct the cause in the text, and test the
-   * move.
+   * No process could restore a room after a crash, so its match is lost. If it had a save, that is kept for 24 hours.
+   * Correct the cause in the text, and test the move.
    */
   | "QUORATE_ROOM_GIVEN_UP"
   /** A paused room got more messages than it can keep. Publish less to one room, or keep that data in keys. */
@@ -203,13 +216,11 @@ export type WarningCode =
    * finish.
    */
   | "QUORATE_ROOM_STAYS"
-  /** A room's save was not stored. Remove the cause in the text, such as an outage or a limit. */
-  | "QUORATE_SAVE_FAILED"
   /**
-   * `save(room)` has resolved before the store had the save, so the loss of this machine could undo it. It is given at
-   * most once a minute. Repair the store. Use a strict save where the game must not go on.
+   * A room's save was not stored, or nothing has caught an error of `save(room)`. Remove the cause in the text, such as
+   * an outage or a limit.
    */
-  | "QUORATE_SAVE_NOT_STORED"
+  | "QUORATE_SAVE_FAILED"
   /**
    * A new room has the id of a save that no process can restore. That is expected after a change of `version`.
    * Otherwise check the release.

@@ -1,4 +1,4 @@
-// What a game has waited for survives the loss of its only container, and an outage of the store does not stop the game.
+// What a game has waited for survives the loss of its only container, and an outage of the store does not end the game.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { renameSync } from "node:fs";
@@ -56,7 +56,6 @@ if (process.env.QUICK_TESTS !== "1")
     const saveMuch = () => member.call("room", randomBytes(100_000).toString("base64"));
     const timer = setInterval(() => saveMuch().catch(() => {}), 1_000);
     await saveMuch().finally(() => clearInterval(timer));
-    assert.ok(!(await member.call("warnings")).includes("QUORATE_SAVE_NOT_STORED"));
     await member.kill();
 
     bucket.transferMs = () => 0;
@@ -64,17 +63,25 @@ if (process.env.QUICK_TESTS !== "1")
     await until("the room has the gold", async () => (await successor.call("read", id)).room, WAIT_MS);
   });
 
-test("while the store is down, a room plays on with a warning, and strict calls fail", OPTIONS, async (t) => {
+test("while the store is down, a save waits, and strict calls fail", OPTIONS, async (t) => {
   const store = place();
   const away = join(place(), "away");
   const [member] = await container(t, store, ["always"]);
   await member.call("open");
   renameSync(store, away);
-  await member.call("room", 1);
-  assert.ok((await member.call("warnings")).includes("QUORATE_SAVE_NOT_STORED"));
+  let isSaved = false;
+  const saving = member.call("room", 1).then(() => (isSaved = true));
   for (const way of WAYS) await assert.rejects(member.call(way, 2, { strict: true }), { code: "NOTSTORED" });
+  await member.call("saveWithoutCatch");
+  await until(
+    "the failure is reported",
+    async () => (await member.call("warnings")).includes("QUORATE_SAVE_FAILED"),
+    WAIT_MS,
+  );
+  assert.equal(isSaved, false);
 
   renameSync(away, store);
+  await saving;
   const succeeds = (way) =>
     member.call(way, 3, { strict: true }).then(
       () => true,

@@ -20,9 +20,12 @@ const HARMS = {
   wrong: "wrong screens",
 };
 const COLUMNS = { matches: "matches", inputs: "inputs", ...HARMS };
-/** The harms that the manual states for each variant. Any other fails the round. */
-const ALLOWED = { stock: ["hung", "undone", "lost", "missed", "repeated"], reliable: ["undone", "repeated"], held: [] };
-/** Without `holdOutput`, the store may lack a match that is younger than `store_loss`. */
+/** The harms that the manual states for each game and variant. Any other fails the round. */
+const ALLOWED = {
+  cards: { stock: ["hung", "lost", "missed", "repeated"], reliable: [], held: [] },
+  arena: { stock: ["hung", "undone", "lost", "missed", "repeated"], reliable: ["undone", "repeated"], held: [] },
+};
+/** Without held output, the store may lack a match that is younger than `store_loss`. */
 const STORE_LOSS_MS = 2_000;
 const ROUND_MAX_MS = 400_000;
 
@@ -107,7 +110,7 @@ async function play(round) {
   const matches = await FAULTS[fault](victim, round);
   results.push(...matches);
   const failures = matches.flatMap(({ game, variant, counts, story }) => {
-    const harms = Object.keys(HARMS).filter((key) => counts[key] > 0 && !ALLOWED[variant].includes(key));
+    const harms = Object.keys(HARMS).filter((key) => counts[key] > 0 && !ALLOWED[game][variant].includes(key));
     return harms.length > 0
       ? `${game}, ${variant}: ${harms.map((key) => `${counts[key]} ${HARMS[key]}`)}\n${story}`
       : [];

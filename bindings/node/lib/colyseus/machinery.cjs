@@ -60,7 +60,7 @@ class Machinery {
     presence.calls.forbid();
     const { handle } = presence;
     this.limits = new ClusterLimits(handle);
-    this.durability = new Durability(handle, lifecycle);
+    this.durability = new Durability(handle);
     const { exitsOnHang } = fleet.settings;
     /** @type {Monitor} */
     this.monitor = new Monitor({ handle, lifecycle, nodeId, exitsOnHang, ownsRoom: this.#ownsRoom });

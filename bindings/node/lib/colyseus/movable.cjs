@@ -4,7 +4,7 @@
 const { COLYSEUS_ADVICE } = require("../process/bundle.cjs");
 const { checkInspector } = require("../internals/node/check.cjs");
 const { outside } = require("./tasks/scopes.cjs");
-const { leftOutOfBuiltIn } = require("./move/built-in-rooms.cjs");
+const { leftOutOfBuiltIn, passesOutputOn } = require("./move/built-in-rooms.cjs");
 const { ORDINARY_BYTES } = require("./matchmaker/options-limit.cjs");
 const { SAVE_EVERY_MIN_MS, checkList, checkPeriod, checkSwitches, refuseUnknown, wrong } = require("./options.cjs");
 const { matches, movableClass } = require("./room/movable-class.cjs");
@@ -31,7 +31,7 @@ function movable(internals, { attach, fleetOf }, Game, options = {}) {
     maxOptionsBytes = 128 * 1024,
     version = "",
     holdSeats = true,
-    holdOutput = false,
+    holdOutput,
     deepSleep = false,
     singleton = false,
     leaveOut = [],
@@ -55,7 +55,7 @@ function movable(internals, { attach, fleetOf }, Game, options = {}) {
     throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
   if (!(typeof maxOptionsBytes === "number" && maxOptionsBytes >= ORDINARY_BYTES))
     throw wrong(`maxOptionsBytes is at least ${ORDINARY_BYTES}, not ${maxOptionsBytes}`);
-  checkSwitches({ holdSeats, holdOutput, deepSleep, singleton });
+  checkSwitches({ holdSeats, deepSleep, singleton, ...(holdOutput !== undefined && { holdOutput }) });
   checkList("leaveOut", leaveOut, "string", "names of fields");
   checkList("classes", classes, "function", "classes");
   if (migrate !== undefined && typeof migrate !== "function") throw wrong("'migrate' is a function");
@@ -77,8 +77,7 @@ function movable(internals, { attach, fleetOf }, Game, options = {}) {
     maxOptionsBytes,
     version: String(version),
     holdsSeats: holdSeats,
-    holdsOutput: holdOutput,
-    choosesOutput: options.holdOutput !== undefined,
+    holdsOutput: holdOutput ?? (passesOutputOn(core, Game) ? false : undefined),
     sleepsDeeply: deepSleep,
     asksToHold: Boolean(options.holdSeats ?? options.reconnectSeconds),
     isSingleton: singleton,

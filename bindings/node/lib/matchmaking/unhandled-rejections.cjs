@@ -16,6 +16,8 @@ const QUIET_MS = 1_000;
 
 let isWatching = false;
 let warnedAt = -Infinity;
+/** Further errors that must not end the process, each with the function that reports it. @type {WeakMap<object, () => void>} */
+const spared = new WeakMap();
 
 /** @param {any} error */
 const isOfOutage = (error) => [error, error?.cause].some((it) => it instanceof QuorateError && isOutage(it));
@@ -37,10 +39,19 @@ function surviveOutages() {
   // Wrap `process.emit`, because a listener would count as the handler of all rejections.
   interceptEvents((words, emit) => {
     const [name, error] = words;
-    if (name !== "unhandledRejection" || process.listenerCount(name) > 0 || !isOfOutage(error)) return emit(...words);
-    warnOfRejection(error);
+    if (name !== "unhandledRejection" || process.listenerCount(name) > 0) return emit(...words);
+    const report = spared.get(error) ?? spared.get(error?.cause);
+    if (report) report();
+    else if (isOfOutage(error)) warnOfRejection(error);
+    else return emit(...words);
     return true;
   });
 }
 
-module.exports = { surviveOutages };
+/** Calls `report` instead of ending the process, if nothing catches `error`. @param {unknown} error @param {() => void} report */
+function surviveRejection(error, report) {
+  surviveOutages();
+  spared.set(Object(error), report);
+}
+
+module.exports = { surviveOutages, surviveRejection };

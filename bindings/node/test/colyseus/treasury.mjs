@@ -30,6 +30,7 @@ const calls = {
     return roomId;
   },
   room: (gold, options) => save(Object.assign(room, { gold }), options),
+  saveWithoutCatch: () => void save(room, { strict: true }),
   claim: (gold) => claim.save(String(gold), { durable: true }),
   key: (gold) => node.set(room.roomId, gold).then(() => node.durable()),
   read: async (id) => ({

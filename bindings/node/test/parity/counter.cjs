@@ -22,6 +22,9 @@ module.exports = ({ save, wasSetBack }) => {
         await save(this);
         client.send("count", ++this.count);
       });
+      this.onMessage("quiet", () => this.count++);
+      this.onMessage("loop", (_, ms) => (this.loop = this.clock.setInterval(() => {}, ms)));
+      this.onMessage("stop", () => this.loop.clear());
     }
 
     onReconnect(client) {
@@ -29,8 +32,17 @@ module.exports = ({ save, wasSetBack }) => {
     }
   }
 
+  /** Deals a card to each newcomer, and does nothing about crashes. */
+  class Table extends Counter {
+    onJoin(client) {
+      client.send("card", "ace");
+    }
+  }
+  Table.prototype.onReconnect = undefined;
+
   class Cached extends Counter {
     onCacheRoom() {
+      if (this.isBroken) throw new Error("it has outgrown its save");
       return this.count;
     }
 
@@ -53,5 +65,5 @@ module.exports = ({ save, wasSetBack }) => {
     }
   }
 
-  return { Cached, Counter, Plain, Walking };
+  return { Cached, Counter, Plain, Table, Walking };
 };

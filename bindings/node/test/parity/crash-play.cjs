@@ -1,6 +1,6 @@
 // Plays one match of `cards.cjs` through the faults that a seed draws, and returns the promises that were broken.
 //
-// With reliable clients, each input takes effect once, and the match goes on. With `holdOutput` too, each message arrives
+// With reliable clients, each input takes effect once, and the match goes on. With held output too, each message arrives
 // once, and all that any player has seen is a part of the room's final history.
 "use strict";
 
@@ -13,7 +13,7 @@ const { core } = require("./pieces.cjs");
 const { matchMaker } = core;
 const STEP_MS = 50;
 const PATIENCE_MS = 40_000;
-const FAULTS = ["kill", "kill", "kill", "cut", "drop", "forwarder", "reload", "move"];
+const FAULTS = ["kill", "kill", "kill", "cut", "outage", "drop", "forwarder", "reload", "move"];
 
 /** A play draws thousands of numbers, for which a hash is too slow. */
 function quickFractions(seed) {
@@ -121,11 +121,11 @@ class CrashPlay {
   #links = [];
   #stalled = new WeakSet();
 
-  constructor(world, machine, seed, holdOutput) {
+  /** `option` is the room's `holdOutput`. */
+  constructor(world, machine, seed, option) {
     const { chance, pick, below } = (this.random = randomOf(seed, quickFractions(seed)));
-    Object.assign(this, { world, machine });
+    Object.assign(this, { world, machine, option });
     this.rules = {
-      holdOutput,
       game: pick(["Cards", ...Object.keys(GAMES)]),
       players: 2 + below(2),
       deck: pick(["sorted", "shuffled", "in the state"]),
@@ -138,7 +138,8 @@ class CrashPlay {
       // Saves and frames take many times as long, as on an overloaded machine.
       isStarved: chance(0.25),
     };
-    const { deck, chats, players, game } = this.rules;
+    const { deck, chats, players, game, hasLoop } = this.rules;
+    const holdOutput = (this.rules.holdOutput = option ?? !hasLoop);
     /** Whether each message must arrive once. Without `holdOutput`, that takes a match which goes the same way again. */
     this.isExact = holdOutput || (deck === "sorted" && !chats && game === "Cards");
     this.players = ["ann", "bob", "cat"].slice(0, players).map((name) => new CardPlayer(this, name, true));
@@ -228,6 +229,19 @@ class CrashPlay {
     else machine.heal();
   }
 
+  /** The store fails for a moment or for long, and the room may crash or move meanwhile. */
+  async outage() {
+    const { machine, random, rules } = this;
+    if (!rules.hasStore) return;
+    await this.#awaitPlayers();
+    await this.#finish("an upload", machine.upload());
+    machine.isStoreDown = true;
+    await this.#pass(random.pick([300, 7_000]));
+    if (random.chance(0.4)) await this.move();
+    if (random.chance(0.5)) await this.kill();
+    machine.isStoreDown = false;
+  }
+
   drop(player) {
     player.link.break();
   }
@@ -258,7 +272,7 @@ class CrashPlay {
   async move() {
     const { match } = this.machine;
     const { Departure } = this.world.part("move/departure");
-    await this.#until("the room does not resume", () => !match.activity.isPaused);
+    await this.#until("the room does not resume", () => !match.activity.isPaused || match.delivery.output?.isStuck);
     await this.#finish("a move", new Departure(match, true)[this.random.pick(["inPlace", "release"])]());
     await this.#awaitSuccessor(match);
   }
@@ -267,7 +281,7 @@ class CrashPlay {
     const { random, rules } = this;
     const { roomId } = await this.#finish(
       "the creation",
-      matchMaker.handleCreateRoom(`${rules.game} ${rules.holdOutput}`, rules),
+      matchMaker.handleCreateRoom(`${rules.game} ${this.option}`, rules),
     );
     for (const player of this.everybody)
       await this.#finish(
@@ -334,12 +348,14 @@ class CrashPlay {
     console.warn = (text) => /^quorate/.test(text) && this.fail(text);
     Object.assign(machine, {
       hasStore: rules.hasStore,
+      isStoreDown: false,
       delayMs: () => random.pick(rules.isStarved ? [10, 100, 500] : [0, 10, 60]),
     });
     world.links = () => this.#links;
     world.on("link", (name, link) => this.#links.push((everybody.find((one) => one.name === name).link = link)));
     // Colyseus logs each connection that breaks during its join.
-    world.on("report", (kind, text) => (kind === "logged" ? this.log(kind, text) : this.fail(`${kind}: ${text}`)));
+    const isExpected = (kind, text) => kind === "logged" || (machine.isStoreDown && /the store is/.test(text));
+    world.on("report", (kind, text) => (isExpected(kind, text) ? this.log(kind, text) : this.fail(`${kind}: ${text}`)));
     try {
       await this.#play();
       await this.#check();

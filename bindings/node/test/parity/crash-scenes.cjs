@@ -19,8 +19,8 @@ const { matchMaker } = require("./pieces.cjs");
 
 const world = new World(join(__dirname, "../.."));
 const machine = new Machine(world);
-const { movable, wasSetBack } = world.quorate;
-const { Cached, Counter, Plain, Walking } = require("./counter.cjs")(world.quorate);
+const { movable, save, wasSetBack } = world.quorate;
+const { Cached, Counter, Plain, Table, Walking } = require("./counter.cjs")(world.quorate);
 const { REPEAT, SEEN, encode } = world.part("delivery/frames");
 let [links, warnings, rooms] = [[], [], []];
 
@@ -36,10 +36,13 @@ async function enter(name, wrap = reliable) {
   const client = new world.sdk.Client("ws://game");
   client.http.post = async () => ({ data: await matchMaker.joinOrCreate(name) });
   let room;
-  client.joinOrCreate(name).then((joined) => (room = wrap(joined)));
+  client.joinOrCreate(name).then((joined) => {
+    room = Object.assign(wrap(joined), { heard: [] });
+    room.onMessage("*", (_, data) => room.heard.push(data));
+    room.onStateChange(() => (room.hasState = true));
+  });
   await until(() => room);
-  rooms.push(Object.assign(room, { heard: [] }));
-  room.onMessage("*", (_, data) => room.heard.push(data));
+  rooms.push(room);
   room.onLeave((code) => (room.code = code));
   await world.pass(100);
   return room;
@@ -82,6 +85,14 @@ function slowStore() {
   return store;
 }
 
+/** Ends the room as a crash would, waits until its players are told, and returns the save that is left. */
+async function crashForGood() {
+  const { fleet, room } = machine.match;
+  await world.finish(machine.kill()());
+  await until(() => rooms.every(({ code }) => code));
+  return world.finish(fleet.node.saved(`room:${room.roomId}`));
+}
+
 const SCENES = {
   async "the client works as a classic script and as a module"() {
     const page = {};
@@ -116,7 +127,7 @@ const SCENES = {
     machine.hasStore = true;
     const room = await enter("unheld");
     await add(room, 1_100);
-    await world.finish(machine.fleet.node.durable());
+    await world.finish(machine.upload());
     machine.hasStore = false;
     await crash({ delivery: undefined });
     await add(room);
@@ -321,7 +332,6 @@ const SCENES = {
     machine.match.room.extra = new WeakSet();
     await add(room);
     expectWarning(/cannot move/);
-    expectWarning(/output that a crash can undo/);
     delete machine.match.room.extra;
     await world.pass(2_000);
     machine.isCut = true;
@@ -329,23 +339,49 @@ const SCENES = {
     assert.deepEqual(room.heard, [1]);
   },
 
-  async "a room plays on while its store is down"() {
+  async "no save from before released output is restored"() {
+    for (const [name, fields, warning] of [
+      ["default", { extra: new WeakSet() }, /cannot move/],
+      ["cached", { isBroken: true }, /outgrown/],
+    ]) {
+      const room = await enter(name, stock);
+      machine.hasStore = machine.isStoreDown = true;
+      Object.assign(machine.match.room, fields);
+      await add(room, 1_000);
+      assert.deepEqual(room.heard, []);
+      machine.isStoreDown = false;
+      await until(() => room.heard.length === 1);
+      assert.equal(await crashForGood(), null);
+      expectWarning(warning);
+      expectWarning(/is given up/);
+    }
+  },
+
+  async "a room with hooks and without held output is not restored from an old save either"() {
+    const room = await enter("cached unheld", stock);
+    machine.match.room.isBroken = true;
+    await add(room, 15_000);
+    assert.equal(await crashForGood(), null);
+    expectWarning(/outgrown/);
+    expectWarning(/is given up/);
+  },
+
+  async "a room and its timers wait while its store is down"() {
     const room = await enter("held");
     machine.hasStore = machine.isStoreDown = true;
-    await add(room, 6_000);
-    await add(room);
-    expectWarning(/the store does not take/);
+    room.send("later", 30_000);
+    await add(room, 200_000);
+    expectWarning(/pauses until/);
+    assert.deepEqual([room.heard, machine.match.room.count], [[], 1]);
     machine.isStoreDown = false;
-    await world.pass(11_000);
-    machine.isCut = true;
-    await add(room);
+    await until(() => room.heard.length === 2);
     assert.deepEqual(room.heard, [1, 2]);
   },
 
-  async "output and save() wait for a slow store, until it has the save or fails"() {
-    for (const [name, input, warning] of [
-      ["slow", "add", /the store does not take/],
-      ["unused", "save", /could undo its save/],
+  async "output and save() wait for a store that is slow or down, until it has the save"() {
+    for (const [name, input] of [
+      ["slow", "add"],
+      ["unused", "save"],
     ]) {
       const room = await enter(name, stock);
       const store = slowStore();
@@ -353,26 +389,177 @@ const SCENES = {
       assert.deepEqual(room.heard, []);
       store.completeAt = performance.now() - 14_000;
       await add(room, 7_000, input);
-      assert.deepEqual([room.heard, warnings], [[1], []]);
       store.failure = "the store did not answer";
-      await until(() => room.heard.length === 2);
-      expectWarning(warning);
+      await world.pass(200_000);
+      assert.deepEqual(room.heard, [1]);
       store.mend();
+      await until(() => room.heard.length === 2);
+      if (name === "slow") expectWarning(/pauses until/);
       room.leave();
       await until(() => room.code);
     }
   },
 
-  async "a slow store does not keep a room from moving"() {
-    const room = await enter("cached", stock);
-    const { match } = machine;
+  async "a strict save fails if the store is slow or down"() {
+    await enter("unused", stock);
     const store = slowStore();
+    for (store.failure of [undefined, "the store did not answer"]) {
+      let code;
+      save(machine.match.room, { strict: true }).catch((error) => (code = error.code));
+      await until(() => code === "NOTSTORED");
+    }
+    store.mend();
+  },
+
+  async "a room that moves during an outage of the store takes its held messages along"() {
+    const room = await enter("moving", stock);
+    const { match } = machine;
+    machine.hasStore = machine.isStoreDown = true;
     await add(room, 6_000);
+    expectWarning(/pauses until/);
     const moving = new (world.part("move/departure").Departure)(match, true).inPlace();
     await Promise.all([moving, until(() => match.status.stage === "moved")]);
-    assert.deepEqual(room.heard, [1]);
-    expectWarning(/output that a crash can undo/);
+    await world.pass(1_000);
+    assert.deepEqual(room.heard, []);
+    machine.isStoreDown = false;
+    await add(room, 2_000);
+    assert.deepEqual(room.heard, [1, 2]);
+  },
+
+  async "a save() that cannot wait fails, and lets its room move"() {
+    await enter("unused", stock);
+    const { match } = machine;
+    const store = slowStore();
+    let code;
+    match.activity.run("pay", () => save(match.room).catch((error) => (code = error.code)));
+    await world.pass(10_000);
+    const moving = new (world.part("move/departure").Departure)(match, true).inPlace();
+    await Promise.all([moving, until(() => match.status.stage === "moved")]);
+    assert.equal(code, "NOTSTORED");
     store.mend();
+  },
+
+  async "by default, a crash undoes neither an answer nor a move without one"() {
+    machine.hasStore = true;
+    const room = await enter("default", stock);
+    for (const input of ["add", "quiet"]) {
+      await add(room, 1, input);
+      await crash();
+    }
+    assert.deepEqual([room.heard[0], machine.match.room.count], [1, 2]);
+  },
+
+  async "by default, a room holds its output only while it has no loop"() {
+    const room = await enter("default", stock);
+    const isHeld = async () => {
+      const { length } = room.heard;
+      machine.isCut = true;
+      await add(room, 500);
+      const isSilent = room.heard.length === length;
+      machine.heal();
+      await until(() => room.heard.length > length);
+      return isSilent;
+    };
+    const results = [];
+    for (const [ms, ...input] of [
+      [5_000, "loop", 1_000],
+      [100, "stop"],
+      [100, "loop", 50],
+      [5_000, "quiet"],
+      [100, "stop"],
+    ])
+      results.push(await add(room, ms, ...input).then(isHeld));
+    for (const callback of [() => {}, undefined]) {
+      machine.match.room.setSimulationInterval(callback);
+      results.push(await isHeld());
+    }
+    assert.deepEqual(results, [true, true, true, false, true, false, true]);
+  },
+
+  async "a loop that starts does not release what is held"() {
+    const room = await enter("default", stock);
+    machine.isCut = true;
+    await add(room);
+    machine.match.room.setSimulationInterval(() => {});
+    await add(room, 1_000);
+    assert.deepEqual(room.heard, []);
+    machine.heal();
+    await until(() => room.heard.length === 2);
+    assert.deepEqual(room.heard, [1, 2]);
+  },
+
+  async "by default, a stream of inputs shares its saves, and causes a warning"() {
+    const players = [await enter("default", stock), await enter("default", stock), await enter("default", stock)];
+    const { saves } = machine;
+    for (const count of upTo(2_400)) await add(players[count % 3], 15);
+    assert.ok(machine.saves - saves < 800);
+    await until(() => players.every(({ heard }) => heard.length === 800));
+    expectWarning(/real-time game/);
+  },
+
+  async "players join, get their first state and leave while the store is down"() {
+    machine.hasStore = machine.isStoreDown = true;
+    for (const [name, wrap] of [
+      ["table", stock],
+      ["held table", stock],
+      ["held table", reliable],
+    ]) {
+      const room = await enter(name, wrap);
+      await until(() => room.heard[0] === "ace" && room.hasState);
+      if (wrap === reliable) break;
+      room.leave();
+      await until(() => room.code === 4000 && machine.match.status.stage === "over");
+    }
+  },
+
+  async "a join does not wait for the calls of other players"() {
+    const room = await enter("table", stock);
+    await add(room, 10, "query", 800);
+    const other = await enter("table", stock);
+    assert.deepEqual([room.heard, other.heard], [["ace"], ["ace"]]);
+  },
+
+  async "a match whose move a crash has swallowed ends visibly"() {
+    const room = await enter("table", stock);
+    await add(room);
+    machine.isCut = true;
+    await add(room);
+    await crash();
+    await until(() => room.code === 4002);
+    expectWarning(/has not gone on/);
+  },
+
+  async "a silent match stays if it has gone on, has a timer, was prompted, was idle or is reliable"() {
+    for (const [name, wrap, before, after] of [
+      ["table", stock, [50], [50]],
+      ["table", stock, [50, "later", 200_000]],
+      ["default", stock, [50]],
+      ["table", stock, [90_000]],
+      ["table", reliable, [50]],
+    ]) {
+      const room = await enter(name, wrap);
+      await add(room, ...before);
+      await crash();
+      if (after) await add(room, ...after);
+      await world.pass(100_000);
+      assert.equal(room.code, undefined, `${name} ${before}`);
+      room.leave();
+      await until(() => room.code && machine.match.status.stage === "over");
+    }
+  },
+
+  async "a room without held output plays on only briefly without a majority"() {
+    const room = await enter("unheld", stock);
+    machine.isCut = true;
+    machine.halt(false);
+    // A node without the addon lists no voters, which could prove that no majority runs elsewhere.
+    machine.fleet.peers.isWaking = async () => true;
+    await add(room, 2_000);
+    assert.deepEqual([room.heard, machine.match.activity.isPaused], [[1], false]);
+    await until(() => machine.match.activity.isPaused);
+    machine.heal();
+    await add(room, 2_000);
+    assert.deepEqual(room.heard, [1, 2]);
   },
 
   async "output that waits for the store stays held in a halt"() {
@@ -391,7 +578,8 @@ const SCENES = {
     const room = await enter("held");
     machine.isCut = true;
     for (let count = 0; count < 17; count++) machine.match.room.broadcast("map", "x".repeat(2 ** 20));
-    await until(() => room.heard.length === 17);
+    await until(() => room.code === 4002);
+    assert.deepEqual(room.heard, []);
     expectWarning(/more than 16 MiB/);
   },
 
@@ -423,7 +611,7 @@ const SCENES = {
     const room = await enter("unused", stock);
     const { match, fleet } = machine;
     const { outside } = world.part("tasks/scopes");
-    fleet.node.durable = () => outside(() => new Promise((resolve) => setTimeout(resolve, 5_500)));
+    fleet.presence.handle.awaitSlowUpload = () => outside(() => new Promise((resolve) => setTimeout(resolve, 5_500)));
     for (let count = 0; count < 20; count++) await add(room, 300, "save");
     const moving = new (world.part("move/departure").Departure)(match, true).inPlace();
     await Promise.all([moving, until(() => match.status.stage === "moved" && room.heard.length === 20)]);
@@ -447,9 +635,13 @@ async function playAll() {
   for (const name of ["unused", "unheld", "held"])
     world.server.define(name, movable(Counter, { holdOutput: name === "held" }));
   // A type of room gives each warning only once.
-  world.server.define("slow", movable(Counter, { holdOutput: true }));
+  for (const name of ["slow", "moving"]) world.server.define(name, movable(Counter, { holdOutput: true }));
+  world.server.define("default", movable(Counter));
+  world.server.define("table", movable(Table));
+  world.server.define("held table", movable(Table, { holdOutput: true }));
+  world.server.define("cached unheld", movable(Cached, { holdOutput: false }));
   world.server.define("cached", movable(Cached, { holdOutput: true }));
-  world.server.define("walking", movable(Walking));
+  world.server.define("walking", movable(Walking, { holdOutput: false }));
   await world.start();
   // The node warns that it has no addon.
   warnings = [];

@@ -1,7 +1,7 @@
-// Plays a card game with reliable clients through kills, cuts, moves, page reloads and broken connections. Each seed is
-// played with and without `holdOutput`.
+// Plays a card game with reliable clients through kills, cuts, store outages, moves, page reloads and broken connections. Each seed is
+// played with `holdOutput` on, off and unset.
 //
-//   node crashes.cjs 0.17|0.18 FIRST[..LAST] [--only held|unheld] [--logs]
+//   node crashes.cjs 0.17|0.18 FIRST[..LAST] [--only held|unheld|default] [--logs]
 //
 // A seed draws the rules of the game and its faults, which also include the death of a forwarding process. Real clients
 // play it in one process. Time, the network, commits and uploads are simulated, and a quarter of the seeds make saves
@@ -33,7 +33,8 @@ async function playAll() {
   console.info = () => {};
   const world = new World(join(__dirname, "../.."));
   const machine = new Machine(world);
-  const modes = values.only ? [values.only === "held"] : [true, false];
+  const all = { held: true, unheld: false, default: undefined };
+  const modes = values.only ? [all[values.only]] : Object.values(all);
   for (const [name, Game] of Object.entries(GAMES))
     for (const holdOutput of modes)
       world.server.define(`${name} ${holdOutput}`, world.quorate.movable(Game, { holdOutput }));

@@ -43,22 +43,26 @@ class Machine {
     const { fleet } = (this.match = match);
     this.fleet = fleet;
     Object.defineProperty(fleet.durability, "needsUpload", { get: () => this.hasStore, configurable: true });
-    fleet.node.durable = async () => {
-      if (this.#safe === this.#committed || this.match.status.stage === "moved") return;
-      this.uploads++;
-      if (this.isStoreDown) throw Object.assign(new Error("the store is down"), { code: "NOTSTORED" });
-      await this.#upload();
-    };
-    fleet.presence.handle.awaitSlowUpload = () => fleet.node.durable();
+    fleet.presence.handle.awaitSlowUpload = () => this.upload();
     if (claim.isStandIn) return claim;
     this.#claim = Object.fromEntries(["save", "release", "finish"].map((name) => [name, claim[name].bind(claim)]));
-    this.#committed = this.#safe = { bytes: claim.saved, number: this.saves };
+    this.#committed = { bytes: claim.saved, number: ++this.saves };
+    // The last save of a move does not reach a store that is down.
+    if (!this.isStoreDown) this.#safe = this.#committed;
     const kills = this.#kills;
     const save = async (bytes, options) => {
       await this.#commit(bytes, kills);
-      if (options?.durable && this.hasStore) await fleet.node.durable();
+      if (options?.durable && this.hasStore) await this.upload();
     };
     return Object.assign(claim, { isStandIn: true, save, finish: () => save(null) });
+  }
+
+  /** Resolves when the committed saves are safe. */
+  async upload() {
+    if (this.#safe === this.#committed || this.match.status.stage === "moved") return;
+    this.uploads++;
+    if (this.isStoreDown) throw Object.assign(new Error("the store is down"), { code: "NOTSTORED" });
+    await this.#upload();
   }
 
   async #commit(bytes, kills) {

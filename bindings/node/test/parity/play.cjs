@@ -5,7 +5,7 @@
 "use strict";
 
 const time = require("./time.cjs");
-const { NAP_MS, PLAYERS, SEAT_SECONDS, TIMERS_MS } = require("./generate.cjs");
+const { NAP_MS, PLAYERS, SEAT_SECONDS, TIMERS_MS, membersOf } = require("./generate.cjs");
 const { core } = require("./pieces.cjs");
 const { Player } = require("./player.cjs");
 
@@ -30,8 +30,15 @@ const isNapping = () => time.timersOf(NAP_MS).length > 0;
 /** Returns whether the guide promises that quorate holds the seats of a game without telling it. */
 const isHolding = (game) => game.holdSeats && !game.bodies.onDrop && !/allowReconnection/.test(game.bodies.onLeave);
 
-/** Returns the options of `movable` for a game. */
+/**
+ * Returns the options of `movable` for a game. Held output waits for the end of an async call, as the guide says, so only
+ * the games without such calls keep that default.
+ */
 function optionsOf(game) {
+  return { ...seatOptionsOf(game), ...(/\bawait\b|\.then\(/.test(membersOf(game)) && { holdOutput: false }) };
+}
+
+function seatOptionsOf(game) {
   if (isHolding(game)) return { reconnectSeconds: SEAT_SECONDS };
   // Plain Colyseus has no counterpart of a seat that quorate keeps after `onDrop`. `scenes.cjs` tests that.
   const expectsReturns = game.bodies.onReconnect && !/allowReconnection/.test(JSON.stringify(game));

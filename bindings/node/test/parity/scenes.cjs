@@ -32,7 +32,12 @@ class Dealing extends Duel {
     client.send("hand", 1);
   }
 }
-class Repeating extends Dealing {
+class Running extends Dealing {
+  onCreate() {
+    this.setSimulationInterval(() => {});
+  }
+}
+class Repeating extends Running {
   onReconnect(client) {
     this.onJoin(client);
   }
@@ -41,9 +46,10 @@ class Repeating extends Dealing {
 /** A warning comes only once, so these come before all other crashes, and the one that warns is their last. */
 for (const [what, Game, options, count] of [
   ["onReconnect", Repeating, {}, 0],
-  ["holdOutput", Dealing, { holdOutput: true }, 0],
-  ["holdOutput turned off", Dealing, { holdOutput: false }, 0],
-  ["neither", Dealing, {}, 1],
+  ["holdOutput", Running, { holdOutput: true }, 0],
+  ["holdOutput turned off", Running, { holdOutput: false }, 0],
+  ["no game loop", Dealing, {}, 0],
+  ["neither", Running, {}, 1],
 ]) {
   const check = async (it) => {
     const reports = [];

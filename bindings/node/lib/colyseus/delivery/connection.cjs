@@ -8,7 +8,7 @@
 const { NOT_RECONNECTED, OPEN } = require("../../internals/colyseus/player-socket.cjs");
 const { tickets } = require("../tasks/inbox.cjs");
 const { endsForGood } = require("../players/last-messages.cjs");
-const { HELLO, JOIN, QUORATE, READY, REPEAT, SAFE, SEEN, STATE, WELCOME } = require("./frames.cjs");
+const { HELLO, JOIN, LEAVE, QUORATE, READY, REPEAT, SAFE, SEEN, STATE, WELCOME } = require("./frames.cjs");
 const { decode, encode, isInput, isMessage, isState } = require("./frames.cjs");
 const { REPEATS_MAX } = require("./ledger.cjs");
 
@@ -33,6 +33,10 @@ class Connection {
   isAfterCrash = false;
   /** Whether the client has confirmed its join. */
   isConfirmed = false;
+  /** Whether this is a new player, who has not got its first state yet. */
+  isEntering = false;
+  /** Whether the client is a stock one, and has asked to leave. */
+  asksToLeave = false;
   /** Set while Colyseus has not been given the client's confirmation. @type {(() => void) | undefined} */
   passConfirmation;
   /** The number of the client's latest input. */
@@ -48,6 +52,7 @@ class Connection {
   #safeAt = -Infinity;
   #send;
   #sendAtOnce;
+  #noteLeave;
 
   /** @param {import("./delivery.cjs").Delivery} delivery @param {Client} client */
   constructor(delivery, { ref: socket, sessionId }) {
@@ -55,7 +60,7 @@ class Connection {
     this.socket = socket;
     this.sessionId = sessionId;
     this.#sendAtOnce = socket.send.bind(socket);
-    delivery.output?.wrap(socket, sessionId);
+    this.#noteLeave = delivery.output?.wrap(socket, sessionId, (bytes) => delivery.isExempt(this, bytes));
     this.#send = socket.send.bind(socket);
     socket.send = (bytes, ...rest) => this.#put(bytes, ...rest);
     const { close } = socket;
@@ -120,7 +125,8 @@ class Connection {
     const { ledger, delivery } = this;
     if (isMessage(bytes)) delivery.replay.noteMessage();
     // A message with `afterNextPatch` goes past Colyseus' queue for a joining client.
-    const queue = !this.isConfirmed && isMessage(bytes) && delivery.seats.queueOf(this.sessionId);
+    const queue =
+      !this.isConfirmed && isMessage(bytes) && delivery.isAskedFor && delivery.seats.queueOf(this.sessionId);
     if (queue) {
       queue.push(Buffer.from(bytes));
       delivery.hasChanged = true;
@@ -137,6 +143,10 @@ class Connection {
   /** Sees each frame of the client before the room does. @param {Buffer} bytes */
   receive(bytes) {
     if (bytes[0] === QUORATE) this.#control(decode(bytes));
+    if (bytes[0] === LEAVE && !this.ledger && !this.asksToLeave) {
+      this.asksToLeave = true;
+      this.#noteLeave?.();
+    }
     this.passConfirmation?.();
     if (!this.ledger || !isInput(bytes)) return;
     tickets.set(bytes, { page: this.page, number: ++this.#received, ...this.#cause });

@@ -1,17 +1,19 @@
-// Ties a room's inputs and outputs to its saves, for reliable clients and for `holdOutput`. A running room calls only
+// Ties a room's inputs and outputs to its saves, for reliable clients and for held output. A running room calls only
 // this file.
 //
 // A crash sets a room back to its last save, which loses the later inputs and undoes messages that players have seen.
 // There are two remedies. A *reliable* client (`bindings/node/client.js`) keeps its inputs until they are saved, and
-// sends them again after a crash. With `holdOutput`, the room sends nothing that a crash could undo.
+// sends them again after a crash. A room that *holds its output* sends nothing that a crash could undo.
 //
 // A save is *committed* when the cluster has it, and *safe* when it would survive the loss of this machine. In a fleet
 // those are the same. With one machine and a store, an upload lies between them.
 //
-// Holding output is the simplest way to keep both sides in step, but it is not the default. With one container, each
-// message would wait either for the regular upload, which is about half a second, or for an upload of its own, which is
-// billed. Without a reliable client, a lost input could also still hang the match. So by default the clients serve as
-// the log, and the room plays their inputs again. The price is that a turn-based game has to turn on both remedies.
+// Holding output is the simplest way to keep both sides in step, so a room without a game loop does it by default. With
+// one container, each turn then waits for an upload, which is billed. A room with a loop would pay that in every tick.
+// There the clients serve as the log, and the room plays their inputs again.
+//
+// A join does not wait for the store on behalf of held output. While a new seat is not known to be safe, its player gets
+// the first state at once. A crash then costs the seat, and a stock client does not return so soon after its join anyway.
 //
 // The files of this folder keep these rules:
 //
@@ -21,12 +23,13 @@
 // - A client forgets an input only when its save is safe (`durability.cjs`).
 // - A message stays with its seat, and in the saves, until the player confirms it (`ledger.cjs`).
 // - A repeated input is handled after the inputs whose effects its player had seen (`replay.cjs`).
-// - With `holdOutput`, a frame leaves only when a later save is safe, or after a warning (`held-output.cjs`).
+// - A held frame leaves only when a later save is safe (`held-output.cjs`).
+// - A match that stands still after a crash ends visibly for its stock clients (`stall.cjs`).
 //
 // `frames.cjs` specifies the protocol, and `bindings/node/test/parity/crashes.cjs` tests it.
 //
-// Invariant: until a type of room has `holdOutput` or meets a reliable client, its sockets and the times of its saves
-// are left alone.
+// Invariant: until a type of room with `holdOutput: false` meets a reliable client, its sockets and the times of its saves
+// are left alone. So are the times of the saves while a room has a game loop.
 "use strict";
 
 const { randomInt } = require("node:crypto");
@@ -35,10 +38,11 @@ const { outside } = require("../tasks/scopes.cjs");
 const { apiUsageOf } = require("../players/held-seats.cjs");
 const { storeLastMessages } = require("../players/last-messages.cjs");
 const { Connection, isFinal } = require("./connection.cjs");
-const { JOIN, QUORATE, isMessage } = require("./frames.cjs");
+const { JOIN, QUORATE, isInput, isMessage } = require("./frames.cjs");
 const { Ledger, lastOf } = require("./ledger.cjs");
 const { PendingCalls } = require("./pending-calls.cjs");
 const { Replay } = require("./replay.cjs");
+const { Stall } = require("./stall.cjs");
 const { within } = require("../wait.cjs");
 const { warnOnce } = require("../../warnings.cjs");
 
@@ -60,6 +64,7 @@ const HELLO_MS = 5_000;
  *   whether earlier ones are left out
  * @property {Array<[string, number]>} [uncounted]
  * @property {string[]} [setBack]
+ * @property {import("./stall.cjs").SavedStall} [stall]
  */
 
 /** What the URL of each reliable client's reconnection says. @type {WeakMap<object, { page: number, seen: number }>} */
@@ -75,7 +80,7 @@ const expecting = new WeakSet();
  * @property {import("../players/seats.cjs").Seats} seats
  * @property {import("../save/saver.cjs").Saver} saver
  * @property {boolean} hasCacheHooks whether the room has `onCacheRoom` or `onRestoreRoom`
- * @property {import("./held-output.cjs").HeldOutput | undefined} output given for a room with `holdOutput`
+ * @property {import("./held-output.cjs").HeldOutput | undefined} output given unless `holdOutput` is false
  * @property {import("../../../index.js").Node} node
  * @property {import("./durability.cjs").Durability} durability
  */
@@ -116,15 +121,18 @@ class Delivery {
     this.calls = new PendingCalls({ activity, status, seats, hasCacheHooks, delivery: this });
     /** @type {Replay} */
     this.replay = new Replay(this, activity, status, seats);
+    /** @type {Stall} */
+    this.stall = new Stall(activity, seats, this);
     activity.inbox.gate = this;
   }
 
   get isInUse() {
-    return this.output !== undefined || this.ledgers.size > 0;
+    return Boolean(this.output?.isOn) || this.ledgers.size > 0;
   }
 
-  get #isExpected() {
-    return this.isInUse || expecting.has(this.plan);
+  /** Whether the game uses reliable clients or has set `holdOutput`. Its joins and saves may then wait for longer. */
+  get isAskedFor() {
+    return this.plan.holdsOutput === true || this.ledgers.size > 0 || expecting.has(this.plan);
   }
 
   /** @param {string} sessionId */
@@ -134,6 +142,8 @@ class Delivery {
 
   /** Returns whether a player comes back from a crash, with a client that does not make up for it. @param {string} sessionId */
   wasSetBack(sessionId) {
+    // A game that asks this repeats its own prompts.
+    this.stall.doubt = undefined;
     return this.#setBack.has(sessionId) && (!this.isReliable(sessionId) || this.#uncounted.has(sessionId));
   }
 
@@ -142,8 +152,9 @@ class Delivery {
     const { room, internals, seats } = this;
     internals.divertJoins(room, (client, { reconnectionToken }, join) => {
       const from = returns.get(internals.socketOf(client));
-      if (!from && !this.#isExpected) return join(client);
+      if (!from && !this.output && !this.isAskedFor) return join(client);
       const connection = this.#connect(client);
+      connection.isEntering = Boolean(internals.reservationOf(room, client.sessionId));
       if (reconnectionToken && seats.knows(client.sessionId, reconnectionToken)) {
         if (from) connection.resume(from);
         else this.#forgetPage(client.sessionId);
@@ -192,17 +203,22 @@ class Delivery {
     const { ref, sessionId } = client;
     const connection = this.#connections.get(ref);
     if (this.#setBack.has(sessionId)) outside(() => setTimeout(() => this.#warnOfStaleMessages(), HELLO_MS).unref());
-    this.#setBack.delete(sessionId);
+    // The game has sent its prompt again.
+    if (this.#setBack.delete(sessionId) && this.room.onReconnect && this.seats.queueOf(sessionId)?.length)
+      this.stall.doubt = undefined;
     if (!connection || connection.isConfirmed) return handle();
     const pass = () => {
       connection.passConfirmation = undefined;
       ref.off("pong", pass).off("close", pass);
       if (client.ref !== ref) return;
       if (!this.room.state) connection.sendMissed();
-      this.hasChanged ||= Boolean(this.seats.queueOf(sessionId)?.length);
+      this.hasChanged ||= this.#savesMessages && Boolean(this.seats.queueOf(sessionId)?.length);
       handle();
+      // The first state must not wait for the calls of other players.
+      if (connection.isEntering && this.output?.isWaiting && this.calls.isAnyPending) this.saveJoin();
+      connection.isEntering = false;
     };
-    if (connection.ledger) return pass();
+    if (connection.ledger || !this.isAskedFor) return pass();
     connection.passConfirmation = pass;
     ref.on("pong", pass).prependListener("close", pass);
     ref.ping?.();
@@ -211,11 +227,24 @@ class Delivery {
   /** Warns after a crash if a game uses none of the ways to repeat or to hold its messages. */
   #warnOfStaleMessages() {
     const { room, plan } = this;
-    if (plan.choosesOutput || this.#isExpected || room.onReconnect) return;
+    if (plan.holdsOutput !== undefined || this.isInUse || this.isAskedFor || room.onReconnect) return;
     warnOnce(
       "QUORATE_MESSAGES_NOT_UNDONE",
-      `a crash has set a room '${room.roomName}' back. If its players have learned from messages, as with a hand or a prompt, that may now be wrong, and the match may hang. Prevent that with the option 'holdOutput' of movable, or send it again in onReconnect`,
+      `a crash has set a room '${room.roomName}' back. If its players have learned from messages, as with a hand or a prompt, that may now be wrong, and the match may hang. Send it again in onReconnect, or use reliable() in the client`,
     );
+  }
+
+  /**
+   * Returns whether a frame or a close needs no save, because it belongs to a player's join or to its own leave.
+   *
+   * @param {Connection} connection
+   * @param {Uint8Array} [bytes]
+   */
+  isExempt({ isEntering, asksToLeave, sessionId }, bytes) {
+    if (!bytes && asksToLeave) return true;
+    if (bytes?.[0] === JOIN) return true;
+    if (!isEntering) return false;
+    return this.durability.needsUpload && !(this.isAskedFor && this.seats.all.get(sessionId)?.next?.isSaved);
   }
 
   /** @param {Connection} connection */
@@ -267,6 +296,13 @@ class Delivery {
     return this.calls.holdsInputs || this.replay.mustWait(this.ledgers.get(sessionId), ticket);
   }
 
+  /** @type {import("../tasks/inbox.cjs").Gate["noteFrame"]} */
+  noteFrame(bytes, ticket) {
+    if (!this.output || !isInput(bytes)) return;
+    this.stall.noteInput();
+    if (!ticket) this.output.noteInput();
+  }
+
   /** @type {import("../tasks/inbox.cjs").Gate["pass"]} */
   pass(client, ticket, handle) {
     const { internals } = this;
@@ -313,8 +349,12 @@ class Delivery {
     const { room, activity } = this;
     const { stage } = this.status;
     if (this.calls.delaysSave()) return true;
-    if (!this.isInUse) return false;
-    if (stage !== "playing" || !room.patchRate || !(this.output || apiUsageOf(activity, this.plan).sendsAfterPatch))
+    if (!this.isInUse || !this.isAskedFor) return false;
+    if (
+      stage !== "playing" ||
+      !room.patchRate ||
+      !(this.output?.isOn || apiUsageOf(activity, this.plan).sendsAfterPatch)
+    )
       return false;
     // The patch would need a save of its own, and no save holds the messages that wait for it.
     const wasPending = this.calls.isAnyPending;
@@ -329,14 +369,42 @@ class Delivery {
 
   /** Resolves to whether the committed saves are as safe as this room needs them for a player's seat and token. */
   async secure() {
-    // Held output waits for the store anyway.
-    return !this.#isExpected || this.output !== undefined || outside(() => this.durability.uploadSoon());
+    return !this.isAskedFor || outside(() => this.durability.uploadSoon(!this.output?.isOn));
+  }
+
+  /** Saves a new seat. That waits for the room's async calls only if the game has asked for exact saves. */
+  saveJoin() {
+    const saving = this.saver.save();
+    if (this.isAskedFor || !this.isInUse) return saving;
+    this.calls.joins++;
+    outside(() => saving.finally(() => this.calls.joins--));
+    return saving;
   }
 
   /** Saves a reservation. One of the room's own async calls may be waiting for it, while the save waits for that call. */
   saveReservation() {
-    const saving = this.saver.save();
-    return this.isInUse ? within(saving, RESERVATION_MAX_MS) : saving;
+    const saving = this.saveJoin();
+    return this.isInUse && this.isAskedFor ? within(saving, RESERVATION_MAX_MS) : saving;
+  }
+
+  /** Awaits a save for which one of the room's async calls may be waiting. @param {Promise<void>} saving */
+  async awaitInCall(saving) {
+    this.calls.waitingForSave++;
+    try {
+      await saving;
+    } finally {
+      this.calls.waitingForSave--;
+      if (this.isInUse && this.calls.isAnyPending) this.#saveAfterCalls();
+    }
+  }
+
+  /** Replaces a save from the middle of a call, because a restore from it would lose the rest of that call. */
+  #saveAfterCalls() {
+    setImmediate(() => this.saver.save().then(() => (this.output?.isOn ? this.durability.upload() : this.secure())));
+  }
+
+  get #savesMessages() {
+    return this.isInUse || this.isAskedFor;
   }
 
   /** @returns {SavedDelivery} */
@@ -347,7 +415,8 @@ class Delivery {
     return {
       ...(this.#uncounted.size > 0 && { uncounted: [...this.#uncounted] }),
       ...(this.#setBack.size > 0 && { setBack: [...this.#setBack] }),
-      ...(this.#isExpected && this.#saveMessages()),
+      ...(this.#savesMessages && this.#saveMessages()),
+      ...(this.output && { stall: this.stall.save() }),
     };
   }
 
@@ -380,10 +449,10 @@ class Delivery {
   /** Call this when a save is captured, and its result when that save is committed. */
   noteCapture() {
     this.hasChanged = false;
-    if (!this.isInUse) return undefined;
     const { output } = this;
+    if (!output && !this.isInUse) return undefined;
     const last = output?.count ?? 0;
-    const isWithinCall = this.calls.waitingForSave > 0 && this.calls.isAnyPending;
+    const isWithinCall = this.calls.joins > 0 && this.calls.isAnyPending;
     const counts = Array.from(this.ledgers.values(), (ledger) => ({
       connection: ledger.connection,
       handled: ledger.handledOf(),
@@ -391,30 +460,32 @@ class Delivery {
     }));
     return () => {
       output?.noteSave(last);
-      // A restore from this save would lose the rest of that call, so replace it as soon as the call has ended.
-      if (isWithinCall) setImmediate(() => this.saver.save().then(() => this.secure()));
+      if (isWithinCall) this.#saveAfterCalls();
+      if (counts.length === 0) return;
       this.durability.eventually(this.status, () => {
-        output?.noteSafe();
         for (const { connection, handled, sent } of counts) connection?.tellSafe(handled, sent);
       });
     };
   }
 
   /** Call this once the restored players have their queues. @param {import("../save/format.cjs").Saved} saved @param {number} idleMs */
-  restore({ delivery, isPlanned }, idleMs) {
+  restore(saved, idleMs) {
+    const { delivery, isPlanned, unsent = [] } = saved;
     const players = [...this.seats.all.keys()];
     const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? {};
     // A save without `delivery` comes from a release that counts no inputs. The room then tells its clients not to
     // repeat what they have sent.
     this.#uncounted = new Map(delivery ? uncounted : players.map((sessionId) => [sessionId, this.#copy]));
     this.#setBack = new Set(isPlanned ? setBack : players);
-    this.ledgers = new Map(ledgers.map(([sessionId, saved]) => [sessionId, new Ledger(saved, true)]));
+    this.ledgers = new Map(ledgers.map(([sessionId, ledger]) => [sessionId, new Ledger(ledger, true)]));
     this.replay.restore(time, idleMs);
+    this.stall.restore(saved, idleMs);
     // In a planned move, the seats bring their queues.
     for (const [sessionId, frames, isCut] of isPlanned ? [] : queues) {
       this.seats.queueOf(sessionId)?.unshift(...frames);
       if (isCut) this.#warnOfLoss();
     }
+    for (const [sessionId, frames] of unsent) this.seats.queueOf(sessionId)?.unshift(...frames);
   }
 }
 

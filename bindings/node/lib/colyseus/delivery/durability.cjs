@@ -2,16 +2,15 @@
 // and a store, that takes an upload, which costs money.
 //
 // To let clients forget their inputs, a process asks for at most one upload every 10 s. A seat and its token cannot be
-// repeated like an input, so a join waits for an upload. Joins share those uploads, of which there is at most one a
-// second.
+// repeated like an input, so the join of a reliable client waits for an upload. Joins share those uploads, of which
+// there is at most one a second, unless the room holds its output.
 //
-// `node.durable()` gives up after 5 s even if no request to the store has failed. This file goes on waiting in that
-// case, through `await_slow_upload` in `src/cluster/durability.rs` of the workspace.
+// `node.durable()` gives up after 5 s even if no request to the store has failed, and rejects on a single machine without
+// a store. Rooms use `await_slow_upload` in `src/cluster/durability.rs` of the workspace, which does neither.
 //
 // Invariant: only the node decides whether the store is down or merely slow.
 "use strict";
 
-const { QuorateError } = require("../../error.cjs");
 const { sleep, within } = require("../wait.cjs");
 
 /** How often a process asks for an upload for which no player waits. Clients only keep their inputs for longer. */
@@ -19,9 +18,6 @@ const LAZY_MS = 10_000;
 /** The least time between two uploads for joins, and how long a join waits for one. */
 const SOON_MS = 1_000;
 const SOON_MAX_MS = 2_000;
-/** How long a room that has to move waits for a slow store, and how often a longer wait looks for that. */
-const MOVE_WAIT_MS = 5_000;
-const LOOK_MS = 200;
 
 /** @typedef {import("../room/status.cjs").RoomStatus} RoomStatus */
 
@@ -33,46 +29,35 @@ class Durability {
   #soon;
   #soonAt = -Infinity;
 
-  /**
-   * @param {import("../../handle.cjs").Handle} handle that of the presence
-   * @param {import("../lifecycle.cjs").Lifecycle} lifecycle
-   */
-  constructor(handle, lifecycle) {
+  /** @param {import("../../handle.cjs").Handle} handle that of the presence */
+  constructor(handle) {
     this.handle = handle;
-    this.lifecycle = lifecycle;
   }
 
   get needsUpload() {
     return this.handle.needsUpload();
   }
 
-  /**
-   * Like `node.durable()`, but goes on waiting while the upload is only slow.
-   *
-   * @param {RoomStatus} [status] that of the room that waits. It stops when it has to move, because a deploy has a deadline.
-   */
-  async confirm(status) {
-    const stored = this.handle.awaitSlowUpload().then(() => true);
-    for (let ms = MOVE_WAIT_MS; !(await within(stored, ms)); ms = LOOK_MS) {
-      if (this.lifecycle.isLeaving || status?.isAboutToMove)
-        throw new QuorateError("NOTSTORED", "NOTSTORED the room has to move before a slow upload has ended");
-    }
+  /** Resolves when all committed saves are safe. It waits while the store is slow, and rejects while it fails. */
+  confirm() {
+    return this.handle.awaitSlowUpload();
   }
 
-  /** Resolves to whether all committed saves have become safe. @param {RoomStatus} [status] */
-  async upload(status) {
+  /** Resolves to whether all committed saves have become safe. */
+  async upload() {
     return (
       !this.needsUpload ||
-      this.confirm(status).then(
+      this.confirm().then(
         () => true,
         () => false,
       )
     );
   }
 
-  /** Like `upload`, but asks for at most one a second, and does not wait for a slow store. */
-  async uploadSoon() {
+  /** Like `upload`, but does not wait for a slow store. @param {boolean} isPaced whether to ask for at most one a second */
+  async uploadSoon(isPaced) {
     if (!this.needsUpload) return true;
+    if (!isPaced) return Boolean(await within(this.upload(), SOON_MAX_MS));
     this.#soon ??= sleep(Math.max(0, this.#soonAt + SOON_MS - performance.now())).then(() => {
       [this.#soon, this.#soonAt] = [undefined, performance.now()];
       return this.upload();

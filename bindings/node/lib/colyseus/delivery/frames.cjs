@@ -76,7 +76,7 @@
 // # Messages after a crash
 //
 // If `seen` in WELCOME is below the number of your last message, a crash has set the room back, and it may send the
-// messages above `seen` again. This is called a *replay*, and does not happen with `holdOutput`. A client may simply
+// messages above `seen` again. This is called a *replay*, and does not happen with held output. A client may simply
 // deliver all these messages. To drop those that the player has already seen:
 //
 // 1. Keep each message until SAFE covers it, together with the number of the last input that was sent before it
@@ -133,6 +133,7 @@ module.exports = {
   ANSWERED,
   HELLO,
   JOIN,
+  LEAVE,
   MESSAGE,
   PING,
   QUORATE,

@@ -18,12 +18,14 @@ const URGENT_OVERLAP_MS = 100;
  * @property {import("../room/status.cjs").RoomStatus} status
  * @property {import("../players/seats.cjs").Seats} seats
  * @property {boolean} hasCacheHooks whether the room has `onCacheRoom` or `onRestoreRoom`
- * @property {{ isInUse: boolean, output?: { isOn: boolean } }} delivery
+ * @property {{ isInUse: boolean, isAskedFor: boolean, output?: { isOn: boolean } }} delivery
  */
 
 class PendingCalls {
   /** How many calls of the game wait for a save, and so cannot end before it. */
   waitingForSave = 0;
+  /** How many joins wait for a save, which then does not wait for calls. */
+  joins = 0;
   /** When the current save began to wait. @type {number | undefined} */
   #since;
   /** Whether waiting has been of no use since the last save between calls. */
@@ -72,11 +74,14 @@ class PendingCalls {
     const { activity, delivery } = this;
     const { stage } = this.status;
     if (!delivery.isInUse || stage !== "playing" || !this.isAnyPending) return (this.#isFutile = false);
+    if (this.joins > 0 && !delivery.isAskedFor) return false;
     // A room that awaits a long timer cannot be saved, which the save reports.
     if (this.#isFutile || activity.sleeps().some((ms) => ms >= SHORT_MS)) return false;
     if (this.waitingForSave > 0) return this.#handlers.length > this.waitingForSave && waitedMs < SHORT_MS;
-    if (waitedMs < WAIT_MAX_MS) return true;
+    // A game that has asked for nothing may await a player's answer to the output that waits for this save.
+    if (waitedMs < (delivery.isAskedFor ? WAIT_MAX_MS : SHORT_MS)) return true;
     this.#isFutile = true;
+    if (!delivery.isAskedFor) return false;
     warnOnce(
       "QUORATE_ROOM_NEVER_IDLE",
       `a room '${activity.room.roomName}' has had async calls under way for ${WAIT_MAX_MS / 1000} s without a break. A crash may cut one off`,

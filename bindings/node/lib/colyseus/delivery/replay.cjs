@@ -9,7 +9,7 @@
 // The replay can differ from the first play, because of random numbers, a database, or the lost inputs of clients that
 // are not reliable. The client then delivers the new messages, so that the player can answer them. If only the state
 // differs, the client has to infer whether the room has ignored its answer, and it prefers a second prompt to a match
-// that hangs. Only `holdOutput` is exact.
+// that hangs. Only held output is exact.
 //
 // Invariant: whatever a client claims, inputs wait only once after a restore, for `GRACE_MS` and `REPLAY_MAX_MS` at
 // most.

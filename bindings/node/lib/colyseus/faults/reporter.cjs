@@ -69,7 +69,7 @@ class Reporter {
     const written = this.#last.then(work);
     this.#last = written.catch(() => {});
     return written
-      .then(() => this.#ask(this.native, "durable"))
+      .then(() => this.#ask(this.native, "awaitSlowUpload"))
       .catch((error) =>
         warn("QUORATE_FAULT_NOT_RECORDED", `a report about the room ${roomId} may be lost: ${messageOf(error)}`),
       );

@@ -68,6 +68,7 @@ let storing;
  * @property {Node} node
  * @property {() => Promise<string>} nodeId
  * @property {import("../lifecycle.cjs").Lifecycle} lifecycle
+ * @property {{ confirm(): Promise<unknown> }} durability
  * @property {string} roomId
  * @property {Map<string, Promise<void>>} starts for each room on trial, the promise that it may play
  */
@@ -83,10 +84,11 @@ class Suspect {
   #start = signal();
 
   /** @param {SuspectOptions} options */
-  constructor({ node, nodeId, lifecycle, roomId, starts }) {
+  constructor({ node, nodeId, lifecycle, durability, roomId, starts }) {
     this.node = node;
     this.nodeId = nodeId;
     this.lifecycle = lifecycle;
+    this.durability = durability;
     this.roomId = roomId;
     this.starts = starts;
   }
@@ -121,7 +123,7 @@ class Suspect {
     const write = async () => {
       const text = JSON.stringify({ ...suspicion, node: await this.nodeId(), save: this.#save });
       await (suspicion ? this.node.set(keyOf(roomId), text, { ttlMs: EVIDENCE_MS }) : this.node.del(keyOf(roomId)));
-      await this.node.durable();
+      await this.durability.confirm();
     };
     await within(write(), isOnTrial(this.#suspicion) ? TRIAL_STORE_MAX_MS : STORE_MAX_MS).catch((error) => {
       if (this.lifecycle.isLeaving || error.code === "STOPPED") return;
@@ -208,7 +210,7 @@ class Suspect {
   async #pass(restored, ms, isDone = () => false) {
     const store = async () => {
       // The node itself reports a store that fails.
-      if (!this.lifecycle.isLeaving) await this.node.durable().catch(() => {});
+      if (!this.lifecycle.isLeaving) await within(this.durability.confirm(), TRIAL_STORE_MAX_MS).catch(() => {});
       storing = undefined;
     };
     for (let leftMs = ms; leftMs > 0 && this.#isHere(restored) && !isDone(); leftMs -= STORE_EVERY_MS)

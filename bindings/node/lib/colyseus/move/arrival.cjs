@@ -28,7 +28,7 @@ const { randomUUID } = require("node:crypto");
 const { catchUp } = require("./built-in-rooms.cjs");
 const { QuorateError } = require("../../error.cjs");
 const { withClocks } = require("../tasks/clocks.cjs");
-const { PREFIX, ROOM_CLAIM, unpack } = require("../save/format.cjs");
+const { PREFIX, unpack } = require("../save/format.cjs");
 const { SPLIT, restore, workOf } = require("../save/snapshot.cjs");
 const { releaseClaim } = require("../save/release-claim.cjs");
 const { signal, until, within } = require("../wait.cjs");
@@ -168,7 +168,7 @@ class Arrival {
 
   /** Claims the room from an owner that has just released it, and opens it. */
   async claim() {
-    const claim = await this.fleet.node.claim(PREFIX + this.roomId, ROOM_CLAIM);
+    const claim = await this.fleet.node.claim(PREFIX + this.roomId);
     if (!claim) throw new Busy();
     try {
       if (!this.#bytes || !claim.saved?.equals(this.#bytes)) throw new Busy();

@@ -13,6 +13,16 @@
 const leftOutOfBuiltIn = (core, Game) =>
   Game === core.LobbyRoom || Game.prototype instanceof core.LobbyRoom ? ["rooms"] : [];
 
+/**
+ * Returns whether a room class does not hold its output by default. Matchmaking must not wait for the store, and a relay
+ * keeps none of the messages that it passes on.
+ *
+ * @param {Core} core
+ * @param {any} Game
+ */
+const passesOutputOn = (core, Game) =>
+  [core.LobbyRoom, core.QueueRoom, core.RelayRoom].some((Base) => Game === Base || Game.prototype instanceof Base);
+
 /** @param {Core} core @param {Room} room */
 const matchedClients = (core, room) =>
   room instanceof core.QueueRoom ? room.clients.filter((client) => client.userData?.group?.ready) : [];
@@ -41,4 +51,4 @@ function catchUp(core, room, isPlanned) {
     client.send("rooms", room["filterItemsForClient"]((room.clientOptions[client.sessionId] ??= {})));
 }
 
-module.exports = { catchUp, isMatching, leftOutOfBuiltIn };
+module.exports = { catchUp, isMatching, leftOutOfBuiltIn, passesOutputOn };

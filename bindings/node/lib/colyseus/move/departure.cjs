@@ -22,7 +22,7 @@
 const { Arrival, Busy } = require("./arrival.cjs");
 const { isMatching } = require("./built-in-rooms.cjs");
 const { CLOSED, MAY_RECONNECT } = require("../../internals/colyseus/player-socket.cjs");
-const { PREFIX, ROOM_CLAIM, pack, unpack } = require("../save/format.cjs");
+const { PREFIX, pack, unpack } = require("../save/format.cjs");
 const { YOUNG_MS } = require("../players/reconnect-timeout.cjs");
 const { Obstacle, SHORT_MS, SPLIT, capture, workOf } = require("../save/snapshot.cjs");
 const { releaseClaim } = require("../save/release-claim.cjs");
@@ -31,7 +31,7 @@ const { signal, until } = require("../wait.cjs");
 /** How long a hand-over waits for joins, leaves and async calls to end. */
 const SETTLE_MS = 3_000;
 const HURRIED_MS = 500;
-/** How much longer a paused room waits for a call that awaits `save(room)`. That gives the store 5 s. */
+/** How much longer a paused room waits for a call that awaits `save(room)`. That call gives up before. */
 const UPLOAD_MS = 5_000;
 /**
  * How long to wait for players' sockets to close, to collect their last messages. The new owner waits twice as long for
@@ -118,14 +118,22 @@ class Departure {
     const end = activity.callClock.now + SHORT_MS;
     const spareMs = Math.max(0, Math.min(UPLOAD_MS, this.fleet.lifecycle.deadline - performance.now() - 2 * SHORT_MS));
     await until(() => (!this.#isBusy && !workOf(match)) || activity.callClock.now >= end, SHORT_MS + spareMs, 5);
-    if (workOf(match)) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
-    if (!match.status.isOpen || match.status.isEnding) throw new Busy();
-    room.broadcastPatch();
+    const { output } = match.delivery;
+    const patch = () => {
+      if (workOf(match)) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
+      if (!match.status.isOpen || match.status.isEnding) throw new Busy();
+      room.broadcastPatch();
+    };
+    patch();
+    if (output?.isWaiting) {
+      await output.flushed();
+      patch();
+    }
     const saved = capture(match, isOnlyState);
     const { bytes, receipts } = match.seats.absentPlayers.copies.save();
     this.#receipts = receipts;
     [match.status.frozen, match.status.isDisturbed] = [this.#thaw.promise, false];
-    return { ...saved, copies: bytes };
+    return { ...saved, copies: bytes, unsent: output?.unsent() };
   }
 
   #checkUndisturbed() {
@@ -165,16 +173,13 @@ class Departure {
       const bytes = pack(match.family, { ...(await this.#freeze()), heir: heir.processId });
       await heir.ask("restore", bytes, true);
       this.#checkUndisturbed();
-      let isReleased = false;
       try {
         await match.status.claim?.release(bytes);
-        isReleased = true;
         await heir.ask("claim");
       } catch (error) {
         if (await this.#reclaim(bytes)) throw error;
       }
       match.status.isHandedOver = true;
-      if (isReleased) await match.delivery.output?.finish(true);
       const tail = await this.#disconnect();
       const finished = heir
         .ask("finish", tail)
@@ -195,7 +200,7 @@ class Departure {
   async #reclaim(bytes) {
     const { match, fleet } = this;
     if (await match.isOwner().catch(() => false)) return true;
-    const claim = await fleet.node.claim(PREFIX + match.room.roomId, ROOM_CLAIM).catch(() => null);
+    const claim = await fleet.node.claim(PREFIX + match.room.roomId).catch(() => null);
     if (claim?.saved?.equals(bytes)) {
       match.adoptClaim(claim);
       await fleet.listings.replace(match.internals.listing(match.room)).catch(() => {});
@@ -220,7 +225,6 @@ class Departure {
     let register = () => {};
     await this.#attempt(async () => {
       const bytes = pack(match.family, await this.#freeze());
-      await match.delivery.output?.finish(false);
       await checkSave?.(bytes);
       register = match.contents.keepEntries();
       await heir.create(roomId, this.#about);
@@ -267,7 +271,6 @@ class Departure {
       checkOlder();
       // Serialize the room before the wait, in which code outside it could still change it.
       const frozen = unpack(pack(match.family, saved));
-      await match.delivery.output?.finish(false);
       match.status.isHandedOver = true;
       const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.lifecycle.deadline - performance.now()));
       const bytes = pack(match.markFor(saved), { ...frozen, tail, isPlanned: !fleet.lifecycle.hasCrashed });

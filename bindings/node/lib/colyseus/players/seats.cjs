@@ -79,7 +79,7 @@ const LEFT_MIN_S = 1;
  * @property {import("../recovery/ownership.cjs").Ownership} ownership
  * @property {import("../../../index.js").Node} node
  * @property {import("../recovery/outage.cjs").Outage} outage
- * @property {() => Pick<import("../delivery/delivery.cjs").Delivery, "isReliable" | "secure">} delivery
+ * @property {() => Pick<import("../delivery/delivery.cjs").Delivery, "isReliable" | "saveJoin" | "secure">} delivery
  * @property {() => Pick<import("./leaves.cjs").Leaves, "hurry">} leaves
  */
 
@@ -304,10 +304,10 @@ class Seats {
   }
 
   /** Saves the room with the token for a player's next reconnection, which so needs no wait. @param {string} sessionId */
-  async saveNextToken(sessionId) {
+  async saveNextToken(sessionId, isNew = false) {
     const next = { token: this.internals.core.generateId(), isSaved: false };
     Object.assign(this.all.get(sessionId) ?? {}, { next });
-    next.isSaved = (await this.saver.save()) && (await this.delivery().secure());
+    next.isSaved = (await (isNew ? this.delivery().saveJoin() : this.saver.save())) && (await this.delivery().secure());
   }
 
   /** Returns the current token of the seat for which `token` is valid, or else `token`. @param {string} token */

@@ -1,7 +1,10 @@
 // What this process does with its movable rooms while it cannot reach a majority of the cluster.
 //
 // If a majority may be running elsewhere, it restores the rooms, and the players must reconnect to reach them. So this
-// process pauses its rooms and disconnects their players. It plays on if the voters are provably stopped or dead.
+// process pauses its rooms and disconnects their players. If the voters are provably stopped or dead, the players
+// stay, and a room that does not hold its output plays on for 20 s before it pauses.
+//
+// A room also pauses while its held output is stuck, as in an outage of the store.
 //
 // Invariant: the game's hooks see nothing of a pause. A room that nobody has taken goes on where it was.
 "use strict";
@@ -14,6 +17,8 @@ const { sleep, until } = require("../wait.cjs");
  * briefly reports a halt until its followers respond.
  */
 const HALT_MIN_MS = 500;
+/** How long a room plays on unsaved in a halt. A crash would undo all of that play. */
+const UNSAVED_MAX_MS = 20_000;
 const LOOK_MS = 250;
 /**
  * How long each attempt of a player to reconnect waits for the end of the outage. The first ones are refused, so that
@@ -49,6 +54,7 @@ class Outage {
    */
   failovers = 0;
   #isWatching = false;
+  #haltedAt = 0;
   /** The rooms that wait for the end of the outage. @type {WeakSet<Match>} */
   #paused = new WeakSet();
   /** The attempts to reconnect during this outage, by session id. @type {Map<string, { count: number, at: number }>} */
@@ -64,6 +70,7 @@ class Outage {
     this.playsWhenCutOff = playsWhenCutOff;
     this.dropPlayers = dropPlayers;
     node.on("halted", () => {
+      if (!this.isHalted) this.#haltedAt = performance.now();
       this.isHalted = true;
       if (!playsWhenCutOff && !this.#isWatching) this.#watch();
     });
@@ -118,9 +125,19 @@ class Outage {
     return isWaking || (out > 0 && 2 * out >= voters.length);
   }
 
-  /** Returns whether a room must pause. With `holdOutput`, its players would see nothing of its play. @param {Match} match */
-  #stops({ delivery }) {
-    return this.isCutOff || (this.isHalted && Boolean(delivery.output?.isOn) && !this.aside.isAside);
+  /** Returns whether a room must pause. If it holds its output, its players would see nothing of its play. @param {Match} match */
+  #stops({ delivery: { output }, status, saver }) {
+    if (this.isCutOff) return true;
+    if (this.playsInHalt) return false;
+    if (!this.isHalted) return Boolean(output?.isStuck) && !status.isAboutToMove && !this.lifecycle.isLeaving;
+    return Boolean(output?.isOn) || (!saver.isUnrestorable && performance.now() - this.#haltedAt >= UNSAVED_MAX_MS);
+  }
+
+  /** @param {Match} match */
+  pauseIfStuck(match) {
+    if (this.isHalted || !this.#stops(match)) return;
+    match.delivery.output?.warnOfPause();
+    this.#pause(match);
   }
 
   /** @param {Match} match */

@@ -10,7 +10,7 @@
 const { randomBytes } = require("node:crypto");
 const { isOutage } = require("../../client/bookkeeping.cjs");
 const { outside } = require("../tasks/scopes.cjs");
-const { PREFIX, ROOM_CLAIM, unpack } = require("../save/format.cjs");
+const { PREFIX, unpack } = require("../save/format.cjs");
 const { releaseClaim } = require("../save/release-claim.cjs");
 const { sleep } = require("../wait.cjs");
 
@@ -123,7 +123,7 @@ class Ownership {
     const name = PREFIX + room.roomId;
     // Read first, because claiming the name even for a moment would get in the way of a newer copy.
     if (!this.#isLatest(await fleet.node.saved(name))) return false;
-    const claim = await fleet.node.claim(name, ROOM_CLAIM);
+    const claim = await fleet.node.claim(name);
     // Another process may be restoring the room, and may yet fail.
     if (!claim) return (await fleet.node.owner(name))?.epoch === match.status.claim?.epoch || undefined;
     if (match.status.stage === "moved" || !this.#isLatest(claim.saved)) {

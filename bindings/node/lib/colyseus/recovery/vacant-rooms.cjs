@@ -15,14 +15,16 @@
 //
 // # Special cases in a crash
 //
-// A room that cannot be restored is *given up*: its save is deleted, and a warning gives the reason.
+// A room that cannot be restored is *given up*: a warning gives the reason, and its save is kept like that of a room that
+// is set aside.
 //
 // - The room could not be saved at the time of the crash. It continues from its last complete save if the problem began
-//   less than 10 s earlier, and neither its players nor module-level data have changed since. Otherwise it is given up.
+//   less than 10 s earlier, neither its players nor module-level data have changed since, and it has released no held
+//   output. Otherwise it is given up.
 // - The save does not fit the release of the other processes. After five attempts the room is given up, with a warning
 //   that says what has changed.
 // - No process can read the save. A new room may take its id, and the old one is given up after 20 s. If no process
-//   defines its room type, the save expires after an hour.
+//   defines its room type, the save waits for one that does.
 // - The game has called `process.exit` outside its movable rooms. The room continues from its last save. In a fleet
 //   with a URL or a secret, the node leaves first, so the others need not detect the death.
 // - The room was waiting, and so was not saved. Its clock and timers continue from where they were at most
@@ -54,7 +56,7 @@ const { KEEP_HOURS, setAside } = require("../faults/set-aside.cjs");
 const { Suspect } = require("../faults/suspect.cjs");
 const { tellOfSetAside } = require("../players/last-messages.cjs");
 const { Ring, drawPlace } = require("../move/takeover-order.cjs");
-const { PREFIX, ROOM_CLAIM, markOf, pack, unpack } = require("../save/format.cjs");
+const { PREFIX, markOf, pack, unpack } = require("../save/format.cjs");
 const { idleMsAfter } = require("../save/schedule.cjs");
 const { releaseClaim } = require("../save/release-claim.cjs");
 const { backOff, sleep, timeSlice, until } = require("../wait.cjs");
@@ -66,7 +68,7 @@ const TURN_MS = 250;
 const HEIR_MS = 6_000;
 const RETRY_MS = 500;
 const RETRY_MAX_MS = 2_000;
-/** A room's save is deleted after this many consecutive owners have failed to restore it. */
+/** A room is given up after this many consecutive owners have failed to restore it. */
 const FAILURES_MAX = 5;
 /**
  * How long an incompatible save waits for a process that can restore it, before it is deleted. Its players are still
@@ -259,9 +261,9 @@ class VacantRooms {
       100,
       RETRY_MS,
     );
-    const { node, nodeId, lifecycle } = fleet;
+    const { node, nodeId, lifecycle, durability } = fleet;
     const idleMs = await idleMsAfter(node, roomId, saved);
-    const suspect = new Suspect({ node, nodeId, lifecycle, roomId, starts: this.#starts });
+    const suspect = new Suspect({ node, nodeId, lifecycle, durability, roomId, starts: this.#starts });
     if (saved) await suspect.examine(bytes, saved);
     if (this.#mayTake && !attempt.isStale) await lifecycle.track(this.#take(name, suspect, bytes, idleMs));
   }
@@ -297,15 +299,17 @@ class VacantRooms {
   async #take(name, suspect, expected, idleMs) {
     const { fleet } = this;
     const { roomId } = suspect;
-    const claim = await fleet.node.claim(name, ROOM_CLAIM);
+    const claim = await fleet.node.claim(name);
     if (!claim) return;
-    if (claim.givenUp)
+    if (claim.givenUp && !claim.saved)
       warn("QUORATE_ROOM_GIVEN_UP", `the room ${roomId} is given up: each process that took it ended soon after`);
     if (!claim.saved?.equals(expected)) return releaseClaim(claim, undefined, fleet.lifecycle);
     await timeSlice();
     const saved = unpack(expected);
     const giveUp = async (/** @type {string} */ why) => {
       warn("QUORATE_ROOM_GIVEN_UP", `the room ${roomId} is given up: ${why}`);
+      // A full cluster must not keep the players waiting.
+      if (!saved?.lacks) await setAside(fleet.node, roomId, expected, { cause: why }).catch(() => {});
       await claim.finish().catch(() => releaseClaim(claim, undefined, fleet.lifecycle));
       if (saved) await fleet.singletons.replace(saved);
     };
@@ -319,7 +323,7 @@ class VacantRooms {
     let failure;
     const arrival = new Arrival(fleet);
     try {
-      // The cluster drops a save whose owners keep ending before they write one, whichever room has ended them.
+      // An older cluster drops a save whose owners keep ending before they write one, whichever room has ended them.
       if (suspect.isRetaken) await claim.save(expected);
       fleet.monitor.noteClaim(roomId, claim);
       await suspect.restore(async () => {

@@ -9,7 +9,7 @@ const { cutOffNetwork } = require("../../internals/node/sockets.cjs");
 const { Arrival } = require("../move/arrival.cjs");
 const { decodeMessage } = require("../faults/set-aside.cjs");
 const { Misfit } = require("../save/migration.cjs");
-const { PREFIX, ROOM_CLAIM, unpack } = require("../save/format.cjs");
+const { PREFIX, unpack } = require("../save/format.cjs");
 const { sleep } = require("../wait.cjs");
 const { messageOf, warnOnce } = require("../../warnings.cjs");
 
@@ -78,7 +78,7 @@ class Rehearsal {
       const hadAny = hasNotNumber(saved);
       const old = notNumbersIn(arrival.match.contents).filter(({ holder }) => hadAny || ArrayBuffer.isView(holder));
       this.#oldNotNumbers = [...created, ...old].map(({ path }) => path);
-      const claim = await fleet.node.claim(PREFIX + outcome.roomId, ROOM_CLAIM);
+      const claim = await fleet.node.claim(PREFIX + outcome.roomId);
       await arrival.open(/** @type {import("../../../index.js").Claim} */ (claim));
       arrival.match.activity.isCopy = true;
       arrival.match.activity.onError = (error) => this.noteException(error);

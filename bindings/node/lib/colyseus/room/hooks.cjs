@@ -44,7 +44,7 @@ function admit(match, client, join) {
   // Save before the client receives its reconnection token, so that the token works after a crash.
   const save = async () => {
     if (seats.all.get(client.sessionId)?.client !== client) seats.join(client, reservation);
-    await seats.saveNextToken(client.sessionId);
+    await seats.saveNextToken(client.sessionId, true);
     match.joinedAt = performance.now();
   };
   const release = delayConfirmation(internals, client, save);

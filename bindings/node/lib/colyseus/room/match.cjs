@@ -19,7 +19,7 @@ const { HeldSeats } = require("../players/held-seats.cjs");
 const { Leaves } = require("../players/leaves.cjs");
 const { MAY_RECONNECT, WITH_ERROR } = require("../../internals/colyseus/player-socket.cjs");
 const { Saver } = require("../save/saver.cjs");
-const { PREFIX, ROOM_CLAIM, familyFor, kindFor, pack, unpack } = require("../save/format.cjs");
+const { PREFIX, familyFor, kindFor, pack, unpack } = require("../save/format.cjs");
 const { Seats } = require("../players/seats.cjs");
 const { Shape } = require("../state/shape.cjs");
 const { SizeGuard } = require("../save/size-guard.cjs");
@@ -82,7 +82,7 @@ class Match {
     this.family = familyFor(internals.line + fleet.namespace.tag, room.roomName, plan.version);
     this.shape = Shape.of(internals.trees, plan.State);
     const { status, hasCacheHooks } = this;
-    const { node, outage, lifecycle, durability } = fleet;
+    const { node, outage, durability } = fleet;
     /** @type {Ownership} */
     this.ownership = new Ownership(this);
     /** @type {Saver} */
@@ -127,18 +127,19 @@ class Match {
     });
     /** @type {RemoteCalls} */
     this.remoteCalls = new RemoteCalls(activity, status, fleet.listings);
-    const output = plan.holdsOutput
-      ? new HeldOutput({
-          activity,
-          status,
-          seats,
-          saver,
-          durability,
-          outage,
-          lifecycle,
-          confirmOwnership: () => this.confirmOwnership(),
-        })
-      : undefined;
+    const output =
+      plan.holdsOutput !== false
+        ? new HeldOutput({
+            activity,
+            status,
+            seats,
+            saver,
+            durability,
+            outage,
+            isChosen: plan.holdsOutput === true,
+            confirmOwnership: () => this.confirmOwnership(),
+          })
+        : undefined;
     /** @type {Delivery} */
     this.delivery = new Delivery({ activity, plan, status, seats, saver, hasCacheHooks, output, node, durability });
     const { handle } = fleet.driver;
@@ -201,6 +202,8 @@ class Match {
       internals.delayReservations(room, (...words) => this.heldSeats.yieldTo(...words));
       this.remoteCalls.watch();
       this.saver.start();
+      // The real fleet has this room, whose timers may do work that must happen only once.
+      if (plan.isSingleton && !arrival && process.env.QUORATE_TRIAL) this.activity.pause();
       fleet.processes.noteLoad();
     };
     try {
@@ -218,7 +221,7 @@ class Match {
   async #begin(hasGivenId) {
     const { room, fleet } = this;
     if (!this.hasCacheHooks) this.contents.noteOrigin();
-    const claim = await fleet.node.claim(PREFIX + room.roomId, ROOM_CLAIM);
+    const claim = await fleet.node.claim(PREFIX + room.roomId);
     // When a process is slow to create a room, Colyseus 0.18 creates it elsewhere too, with the same id.
     if (!claim && hasGivenId && (await fleet.listings.yieldToTwin(room))) return false;
     if (!claim || (claim.saved && (await fleet.vacantRooms.canBeRestored(unpack(claim.saved))))) {
@@ -322,6 +325,13 @@ class Match {
       text,
       [...this.seats.all.keys(), roomId].reduce((rest, id) => rest.replaceAll(id, ""), text).replace(/\d+/g, ""),
     );
+  }
+
+  /** Looks for what no event reports. The saver calls this once a second. */
+  look() {
+    this.checkLoss();
+    this.delivery.stall.look();
+    this.fleet.outage.pauseIfStuck(this);
   }
 
   checkLoss() {

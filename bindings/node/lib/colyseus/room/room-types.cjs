@@ -22,8 +22,7 @@ const PLAN = Symbol("quorate.plan");
  * @property {number} maxOptionsBytes
  * @property {string} version
  * @property {boolean} holdsSeats
- * @property {boolean} holdsOutput
- * @property {boolean} choosesOutput whether the game has set `holdOutput` itself, even to false
+ * @property {boolean | undefined} holdsOutput undefined if that depends on whether the room has a game loop
  * @property {boolean} sleepsDeeply
  * @property {boolean} asksToHold whether the game has set `holdSeats` or `reconnectSeconds` itself
  * @property {boolean} isSingleton

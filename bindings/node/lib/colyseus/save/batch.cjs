@@ -25,7 +25,7 @@ class Batch {
    * Makes a room's next save a part of the batch.
    *
    * @param {import("../../../index.js").Claim | undefined} claim
-   * @param {boolean} isAwaited whether players wait for the save, as with `holdOutput`, so that it must not be delayed
+   * @param {boolean} isAwaited whether players wait for the save, as with held output, so that it must not be delayed
    */
   add(claim, isAwaited) {
     if (!claim || isAwaited) return this.#handle.batchWithSaves();

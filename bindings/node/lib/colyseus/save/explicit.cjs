@@ -1,49 +1,87 @@
 // The game's own `save(room)`. Unlike an automatic save, it waits until the save would survive the loss of this machine.
 //
-// Invariant: an outage of the store rejects only a strict save. Most games do not catch the error, and would crash.
+// Most games do not catch its errors. So it waits through an outage unless it is strict, and an error that nothing
+// catches does not end the process.
+//
+// Invariant: it resolves only when no crash can take the room back before the call.
 "use strict";
 
+const { isOutage } = require("../../client/bookkeeping.cjs");
 const { QuorateError } = require("../../error.cjs");
+const { surviveRejection } = require("../../matchmaking/unhandled-rejections.cjs");
 const { outside } = require("../tasks/scopes.cjs");
-const { warn } = require("../../warnings.cjs");
+const { sleep, within } = require("../wait.cjs");
+const { messageOf, warnOnce } = require("../../warnings.cjs");
 
-const WARNING_INTERVAL_MS = 60_000;
-let warnedAt = -Infinity;
+/** How long a strict save waits for the store. */
+const STRICT_MS = 5_000;
+/** How long a save goes on waiting once its room has to move. The move waits a little longer for the game's call. */
+const MOVE_WAIT_MS = 5_500;
+/** A save ends this long before the deadline of a shutdown, which leaves time to move its room. */
+const DEADLINE_MARGIN_MS = 3_000;
+const LOOK_MS = 100;
+const RETRY_MS = 250;
 
-/**
- * @param {import("../room/match.cjs").Match} match
- * @param {boolean} isStrict
- */
-async function saveExplicitly(match, isStrict) {
-  const { fleet } = match;
-  const { callClock } = match.activity;
-  let failovers;
-  do {
-    failovers = fleet.outage.failovers;
-    await callClock.stopFor(match.saver.saveOrFail());
-    try {
-      await callClock.stopFor(isStrict ? fleet.node.durable() : outside(() => fleet.durability.confirm(match.status)));
-    } catch (error) {
-      // A node that leaves passes its writes on, but can no longer confirm that.
-      const isKept = error instanceof QuorateError && (error.code === "NOTSTORED" || error.code === "STOPPED");
-      if (isStrict || !isKept) throw error;
-      report(match.room.roomId, error);
-    }
-    // A failover may have undone the save before the wait began.
-  } while (failovers !== fleet.outage.failovers && match.status.stage === "playing");
+/** @typedef {import("../room/match.cjs").Match} Match */
+
+/** Returns a function that tells whether a save has waited for as long as it can. @param {Match} match @param {boolean} isStrict */
+function limitOf({ status, fleet: { lifecycle } }, isStrict) {
+  const end = isStrict ? performance.now() + STRICT_MS : Infinity;
+  let moveEnd = Infinity;
+  return () => {
+    const now = performance.now();
+    const hasToMove = lifecycle.isLeaving || status.isAboutToMove || status.stage === "moved";
+    moveEnd = hasToMove ? Math.min(moveEnd, now + MOVE_WAIT_MS) : Infinity;
+    return now >= Math.min(end, moveEnd, lifecycle.isLeaving ? lifecycle.deadline - DEADLINE_MARGIN_MS : Infinity);
+  };
 }
 
-/**
- * @param {string} roomId
- * @param {Error} error
- */
-function report(roomId, error) {
-  if (performance.now() - warnedAt < WARNING_INTERVAL_MS) return;
-  warnedAt = performance.now();
-  warn(
-    "QUORATE_SAVE_NOT_STORED",
-    `the room ${roomId} plays on, but the loss of this machine could undo its save(): ${error.message}`,
-  );
+/** Waits until the committed saves are safe. @param {Match} match @param {() => boolean} isTooLate */
+async function awaitStore({ fleet }, isTooLate) {
+  const stored = fleet.durability.confirm().then(() => true);
+  while (!(await within(stored, LOOK_MS)))
+    if (isTooLate()) throw new QuorateError("NOTSTORED", "NOTSTORED the room is saved, but its upload has not ended");
+}
+
+/** @param {Match} match @param {boolean} isStrict */
+async function saveSafely(match, isStrict) {
+  const { status, saver } = match;
+  const { outage } = match.fleet;
+  const isTooLate = limitOf(match, isStrict);
+  /** The count of failovers before the committed save. A later one may have undone that save. @type {number | undefined} */
+  let failovers;
+  for (;;) {
+    try {
+      const before = outage.failovers;
+      if (failovers !== before) await saver.saveOrFail();
+      failovers = before;
+      await awaitStore(match, isTooLate);
+      if (failovers === outage.failovers || status.stage === "over") return;
+    } catch (error) {
+      const { code } = Object(error);
+      const mayPass = code === "NOTSTORED" || ((isOutage(error) || code === "LOST") && status.stage === "playing");
+      if (isStrict || !mayPass || isTooLate()) throw error;
+      if (code !== "NOTSTORED") failovers = undefined;
+      await sleep(RETRY_MS);
+    }
+  }
+}
+
+/** @param {Match} match @param {boolean} isStrict */
+async function saveExplicitly(match, isStrict) {
+  const { activity, delivery, room } = match;
+  try {
+    await activity.callClock.stopFor(outside(() => delivery.awaitInCall(saveSafely(match, isStrict))));
+  } catch (error) {
+    surviveRejection(error, () => {
+      delivery.stall.doubt = "call";
+      warnOnce(
+        "QUORATE_SAVE_FAILED",
+        `save() has failed in a room '${room.roomName}', and nothing catches its error. The code after that call has not run, but the process goes on: ${messageOf(error)}`,
+      );
+    });
+    throw error;
+  }
 }
 
 module.exports = { saveExplicitly };

@@ -11,8 +11,6 @@ const { digestOf } = require("../../graph/reflect/source.cjs");
 
 /** The prefix of a room's claim name. The room id follows it. */
 const PREFIX = "room:";
-/** The options of that claim. A room that no process has restored for an hour has no players left. */
-const ROOM_CLAIM = { keepMs: 3_600_000 };
 const MARK_LENGTH = 16;
 const SUMMARY = /^([0-9a-f]{16})([0-9a-f]{16})(open|full)$/;
 const SUMMARY_LENGTH = 36;
@@ -24,6 +22,7 @@ const SUMMARY_LENGTH = 36;
  * @property {string} name
  * @property {object} options
  * @property {Uint8Array} [copies] what the clients have of the state; valid only if `isPlanned`
+ * @property {Array<[string, Uint8Array[]]>} [unsent] in the last save of a move, each player's messages that were held
  * @property {boolean} isPlanned whether the room was paused for this save, so that no client has seen newer state
  * @property {number} failures how many consecutive owners have failed to restore the room; up to quorate 0.6, also
  *   those that have crashed
@@ -115,7 +114,6 @@ function unpack(bytes) {
 
 module.exports = {
   PREFIX,
-  ROOM_CLAIM,
   SUMMARY_LENGTH,
   familyFor,
   hasSeats,

@@ -7,6 +7,7 @@
 "use strict";
 
 const { randomInt } = require("node:crypto");
+const { isOutage } = require("../../client/bookkeeping.cjs");
 const { QuorateError } = require("../../error.cjs");
 const { outside } = require("../tasks/scopes.cjs");
 const { Changes } = require("./changes.cjs");
@@ -20,7 +21,7 @@ const RETRY_MS = 1_000;
 const CALLS_MS = 2;
 /**
  * How long the last good save is kept while the room cannot be saved. A note replaces it after this time, or as soon as
- * the players or module-level data change.
+ * the players or module-level data change, or held output has to leave.
  */
 const STALE_MS = 10_000;
 /** Once the cluster has only a note, a failed save is repeated after this many times its duration at the earliest. */
@@ -73,6 +74,8 @@ class Saver {
    * @type {string | null | undefined}
    */
   #players;
+  /** The count of failovers when the stored note was written. */
+  #notedAt = NaN;
   /** @type {number | undefined} */
   #blockedAt;
   /** The save that the cluster is known to have. @type {{ version: Version, changes: Changes } | undefined} */
@@ -119,6 +122,12 @@ class Saver {
   get isDiscarded() {
     const { stage, isHandedOver } = this.match.status;
     return stage === "moved" && !isHandedOver;
+  }
+
+  /** Whether the cluster has only a note, which no failover can have undone. */
+  get hasNote() {
+    const { fleet, status } = this.match;
+    return this.isUnrestorable && this.#notedAt === fleet.outage.failovers && !status.claim?.lost.aborted;
   }
 
   get isSaving() {
@@ -195,6 +204,8 @@ class Saver {
       this.hasCaptured = true;
       this.restsUntil = 0;
       this.isUnrestorable = false;
+      // Even a write that fails may replace the note.
+      this.#players ??= undefined;
       const noteCommit = match.delivery.noteCapture();
       await match.status.claim?.save(bytes);
       [this.#stored, this.verifiedAt] = [stored, at];
@@ -202,32 +213,40 @@ class Saver {
       noteCommit?.();
       if (!match.fleet.lifecycle.isLeaving) match.reportObstacle(undefined);
     } catch (error) {
-      // Rethrow cluster errors, and errors in rooms with `onCacheRoom` or `onRestoreRoom`. On the first save, this
-      // fails the room's creation.
-      if (
-        !(error instanceof Obstacle) &&
-        (match.hasCacheHooks || (error instanceof QuorateError && error.code !== "ERR" && error.code !== "TOOLARGE"))
-      )
-        throw error;
-      this.error = error;
+      if (isOutage(error) || (error instanceof QuorateError && ["LOST", "STOPPED"].includes(error.code))) throw error;
+      // The caller reports a refusal by the cluster, and an error in a room with `onCacheRoom` or `onRestoreRoom`. On the
+      // first save, this fails the room's creation.
+      const isReported =
+        error instanceof Obstacle ||
+        !(match.hasCacheHooks || (error instanceof QuorateError && error.code !== "ERR" && error.code !== "TOOLARGE"));
+      if (!isReported && match.status.stage !== "playing") throw error;
+      // A save that was refused or never made has not replaced the note.
+      if (wasUnrestorable) [this.#players, this.isUnrestorable] = [null, true];
       this.#blockedAt ??= performance.now();
+      // A move waits for a short query, so that is no reason to say that the room cannot move.
+      const mayPass = error instanceof Obstacle && error.isPending && performance.now() - this.#blockedAt < SHORT_MS;
+      if (isReported) this.error = error;
       // `size-guard.cjs` spaces out the attempts of a room that is too large.
       if (error instanceof Obstacle && this.#players === null && !match.size.isInDoubt)
         this.restsUntil = performance.now() + REST_FACTOR * match.size.spentMs;
-      // A move waits for a short query, so that is no reason to say that the room cannot move.
-      const mayPass = error instanceof Obstacle && error.isPending && performance.now() - this.#blockedAt < SHORT_MS;
-      if (!mayPass) match.reportObstacle(messageOf(error));
-      // The cluster has refused the save, so it still has the note.
-      if (this.#players === null && wasUnrestorable) this.isUnrestorable = true;
+      if (isReported && !mayPass) match.reportObstacle(messageOf(error));
       const keepsLastSave =
         this.#players === players &&
         performance.now() - this.#blockedAt < STALE_MS &&
-        !match.contents.hasChangedModules;
-      if (this.#players === null || keepsLastSave) return;
-      await match.status.claim?.save(match.packNote(messageOf(error), match.ownership.owner));
-      this.#players = null;
-      this.isUnrestorable = true;
+        !match.contents.hasChangedModules &&
+        (mayPass || !match.delivery.output?.isWaiting);
+      if (!this.hasNote && !keepsLastSave) await this.#writeNote(messageOf(error));
+      if (!isReported) throw error;
     }
+  }
+
+  /** Replaces the stored save, so that no crash takes the room back to it. @param {string} lacks */
+  async #writeNote(lacks) {
+    const { match } = this;
+    const { failovers } = match.fleet.outage;
+    await match.status.claim?.save(match.packNote(lacks, match.ownership.owner));
+    [this.#players, this.isUnrestorable, this.#notedAt] = [null, true, failovers];
+    match.delivery.output?.noteSave(match.delivery.output.count);
   }
 
   /**
@@ -246,7 +265,7 @@ class Saver {
 
   /** Starts a periodic save as a part of `batch`. @param {import("./batch.cjs").Batch} batch */
   saveWith(batch) {
-    batch.add(this.match.status.claim, this.match.delivery.output !== undefined);
+    batch.add(this.match.status.claim, Boolean(this.match.delivery.output?.isOn));
     this.save();
   }
 
@@ -254,15 +273,6 @@ class Saver {
   stepsAhead() {
     const { activity, contents, hasCacheHooks } = this.match;
     return hasCacheHooks ? [] : stepsAhead(activity, contents.classes);
-  }
-
-  /** Like `save`, for a caller that may be one of the room's own async calls. */
-  #saveForCall() {
-    const { calls } = this.match.delivery;
-    const saving = this.save();
-    calls.waitingForSave++;
-    outside(() => saving.finally(() => calls.waitingForSave--));
-    return saving;
   }
 
   /** Resolves when the save in progress has ended. */
@@ -290,7 +300,7 @@ class Saver {
 
   /** Saves the room under a new claim. Even a note is written again, because another process may have deleted it. */
   renew() {
-    if (this.#players === null) this.#players = undefined;
+    this.#notedAt = NaN;
     this.save();
   }
 
@@ -298,7 +308,7 @@ class Saver {
   async saveOrFail() {
     const { room, status, size } = this.match;
     size.reset();
-    if (status.stage === "playing" && (await this.#saveForCall())) return;
+    if (status.stage === "playing" && (await this.save())) return;
     if (status.stage === "playing") throw this.error;
     throw new QuorateError("LOST", `the room ${room.roomId} is ${status.stage}, so this process does not save it`);
   }
@@ -306,7 +316,7 @@ class Saver {
   /** Starts a save that is needed apart from the schedule, and returns whether it has. */
   #look() {
     const { match } = this;
-    match.checkLoss();
+    match.look();
     const mustRetry = this.error && !(this.#schedule && this.#schedule.everyMs <= RETRY_MS);
     // Reliable clients keep their inputs until a save, and have room only for so many.
     const hasInputs = match.delivery.hasChanged && performance.now() - this.savedAt > INPUTS_MS;

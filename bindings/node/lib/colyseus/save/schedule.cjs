@@ -3,7 +3,7 @@
 //
 // Time still passes in such a room, and a crash must not set its timers back. So a round also writes one *heartbeat* for
 // all its rooms: the time up to which their saves are known to be current. A restore adds the time between the save and
-// the heartbeat to the room's clock and timers. The heartbeat is a claim's state, so it is kept for as long as the saves.
+// the heartbeat to the room's clock and timers. The heartbeat is a claim's state, so it outlasts its process.
 //
 // The wall clock cannot replace the heartbeat, because it would also count the outage, and a turn could end while its
 // player is locked out. The price is one small write every `saveEveryMs`, and a claim that stays for an hour after its
@@ -16,7 +16,6 @@ const { randomBytes } = require("node:crypto");
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { outside } = require("../tasks/scopes.cjs");
 const { Batch } = require("./batch.cjs");
-const { ROOM_CLAIM } = require("./format.cjs");
 
 const PREFIX = "colyseus:heartbeat:";
 const ID_BYTES = 9;
@@ -26,8 +25,8 @@ const SLICE_MS = 1;
 const SLICE_MAX_MS = 8;
 /** How far a crash may set back the clock of a room that has no timer and does not read it. */
 const CLOCK_LAG_MAX_MS = 30_000;
-/** How long the cluster keeps the save of a room without an owner. */
-const SAVE_KEPT_MS = ROOM_CLAIM.keepMs;
+/** How long the cluster keeps a heartbeat without an owner. A room that is restored later continues from the time of its save. */
+const KEPT_MS = 3_600_000;
 /** How often the table of processes is read, for each of its rows, to notice a rollback to quorate 0.5. */
 const TABLE_PER_ROW_MS = 2_000;
 /** How long the rooms that are being restored share one read of a heartbeat. */
@@ -168,14 +167,14 @@ class Schedule {
 
   /** @param {number} at when the round has begun */
   async #writeHeartbeat(at) {
-    for (const [roomId, verifiedAt] of this.#stopped) if (at - verifiedAt > SAVE_KEPT_MS) this.#stopped.delete(roomId);
+    for (const [roomId, verifiedAt] of this.#stopped) if (at - verifiedAt > KEPT_MS) this.#stopped.delete(roomId);
     /** @type {Heartbeat} */
     const heartbeat = { at, except: [...this.#stopped] };
     for (const { roomId, verifiedAt, isUnrestorable } of this.#savers)
       if (verifiedAt < at && !isUnrestorable) heartbeat.except.push([roomId, verifiedAt]);
     this.#isWriting = true;
     try {
-      const claim = await (this.#claim ??= this.node.claim(this.heartbeat, ROOM_CLAIM));
+      const claim = await (this.#claim ??= this.node.claim(this.heartbeat, { keepMs: KEPT_MS }));
       if (!claim) throw new Error("an earlier attempt has claimed the name");
       this.handle.batchWithSaves();
       await claim.save(JSON.stringify(heartbeat));

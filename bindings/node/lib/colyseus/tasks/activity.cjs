@@ -29,6 +29,8 @@ const { messageOf, warnOnce } = require("../../warnings.cjs");
 
 const CLOCK_STARTERS = ["setTimeout", "setInterval"];
 const SWEEP_MIN = 64;
+/** An interval that starts during play counts as a game loop after this time. A shorter one may just deal cards. */
+const LOOP_AFTER_MS = 3_000;
 /** The maximum number of tracked async calls, so that promises that never settle cannot leak memory. */
 const WORK_MAX = 10_000;
 /** In a room that has moved, `performance.now` captures a stack. */
@@ -52,6 +54,8 @@ class Activity {
   tasks = new Set();
   /** The methods for which the room has ever started a timer by name, also before its moves. @type {Set<string>} */
   timedMethods = new Set();
+  /** The room's loops, each with the time from which it counts as one. @type {Map<Task, number>} */
+  #loops = new Map();
   /** @type {Set<Work>} */
   #work = new Set();
   /** Some methods that start tasks call each other. This keeps the nested call from creating a second task. */
@@ -274,13 +278,27 @@ class Activity {
   add(task) {
     if (this.isStopped) return this.#leave(task);
     this.tasks.add(task);
+    if (task.isLoop) {
+      const countsAtOnce = task.type === "loop" || this.isPaused || this.room.clients.length === 0;
+      this.#loops.set(task, countsAtOnce ? 0 : realNow() + LOOP_AFTER_MS);
+    }
     if (this.isPaused) task.pause();
     if (this.tasks.size >= this.#sweepAt) this.#sweepAt = SWEEP_MIN + 2 * this.active().length;
+  }
+
+  /** Whether the room has a game loop that is running. */
+  get hasLoop() {
+    for (const [task, from] of this.#loops) {
+      if (!task.isActive) this.#loops.delete(task);
+      else if (!task.handle?.paused && (from === 0 || from <= realNow())) return true;
+    }
+    return false;
   }
 
   /** Returns the tasks that can still fire, and forgets the others. */
   active() {
     for (const task of this.tasks) if (!task.isActive) this.tasks.delete(task);
+    for (const task of this.#loops.keys()) if (!task.isActive) this.#loops.delete(task);
     return [...this.tasks];
   }
 

@@ -30,6 +30,7 @@ const BLANK = Buffer.of(7);
 /**
  * @typedef {object} Gate
  * @property {(client: Client, ticket?: Ticket) => boolean} mustWait
+ * @property {(bytes: Buffer, ticket?: Ticket) => void} noteFrame is called just before the room gets a frame
  * @property {(client: Client, ticket: Ticket, handle: () => void) => void} pass calls `handle` unless the input is known
  */
 /** @typedef {{ client?: Client, bytes?: Buffer, ticket?: Ticket, task?: Task, words?: any[], run?: () => void }} Held */
@@ -93,6 +94,7 @@ class Inbox {
 
   /** @param {Client} client @param {Buffer} bytes @param {Ticket} [ticket] */
   #pass(client, bytes, ticket) {
+    this.gate?.noteFrame(bytes, ticket);
     if (ticket && this.gate) this.gate.pass(client, ticket, () => this.#handle(client, bytes));
     else this.#handle(client, bytes);
   }

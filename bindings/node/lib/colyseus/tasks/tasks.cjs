@@ -86,6 +86,12 @@ class Task {
 
   set progress(_) {}
 
+  /** Whether the task is a game loop, or an interval that is as fast as one. */
+  get isLoop() {
+    const [name, ms] = this.settings;
+    return this.type === "loop" || (this.type.endsWith("timer") && name === "setInterval" && !(ms > FAST_LOOP_MS));
+  }
+
   /** Whether the task is a timer whose remaining time matters after a crash. */
   get countsTime() {
     return false;
