@@ -21,10 +21,10 @@
  *
  * ### On the server
  *
- * The server needs no change, and reliable clients can share a room with others. Its output does not wait, and it saves
- * as often as before. But if `saveEveryMs` is 0 or above 5,000, the room is saved about every 5 s while such clients
- * play. With one machine and a store, a join waits for an upload, so that a crash keeps the seat. Those uploads are
- * limited to one a second.
+ * The server needs no change, and reliable clients can share a room with others. They make no output wait, and it
+ * saves as often as before. But if `saveEveryMs` is 0 or above 5,000, the room is saved about every 5 s while such clients
+ * play. With one machine and a store, a join waits for an upload, so that a crash keeps the seat. Unless the room holds
+ * its output, those uploads are limited to one a second.
  *
  * A save cannot hold a function that is half done, so the room is saved between its async calls. If handlers keep
  * overlapping for 2 s, new inputs wait until the running ones have ended. Only `await save(room)` saves in the middle
@@ -32,7 +32,8 @@
  *
  * ### After a crash
  *
- * The room goes back to its last save, and plays the lost moments again. A repeated input runs its handler again, so
+ * A room that holds its output undoes nothing that a player has seen (see `holdOutput` in `colyseus.d.ts`). Any other
+ * goes back to its last save, and plays the lost moments again. A repeated input runs its handler again, so
  * make its calls to your database safe to repeat.
  *
  * The client drops the messages of this replay for as long as they equal those that it has seen. If the match goes
@@ -40,8 +41,7 @@
  * your room must ignore a move that comes out of turn.
  *
  * A message from `onReconnect` counts as such a difference, because it may reset the player's screen. The messages of
- * the replay then arrive a second time. To avoid that, send it only if `wasSetBack(room, client)` is true, or use the
- * option `holdOutput`.
+ * the replay then arrive a second time. To avoid that, send it only if `wasSetBack(room, client)` is true.
  *
  * ### Limits
  *
@@ -52,15 +52,15 @@
  * - Once the room's `onDrop` has run, or while its `onLeave` waits in `allowReconnection`, the player is not in
  *   `this.clients`, and misses broadcasts, as in plain Colyseus. What you send to its `client` object is kept.
  * - After a crash, a player may return more than 8 s after the others, or have no reliable client. Without
- *   `holdOutput`, the replay then goes on without that player's inputs. The room may ignore moves that followed them,
+ *   held output, the replay then goes on without that player's inputs. The room may ignore moves that followed them,
  *   and then prompts those players again.
  * - A message that was under way arrives after the pause, with any time from `Date.now()` that it carries. A client
  *   that rejects old messages must allow for a restart.
  * - A request that times out, after 10 s by default, can still take effect. Give it a `timeout` that outlasts a
  *   restart.
  * - The inputs of `room.input()` in Colyseus 0.18 are not repeated, because the SDK starts that channel anew.
- * - Without `holdOutput`, the join of the first reliable client of a room type does not wait for the store. If the only
- *   machine crashes just then and the seat is lost, the client gets `onLeave` with 4003.
+ * - Unless `holdOutput` is `true`, the join of the first reliable client of a room type does not wait for the store. If
+ *   the only machine crashes just then and the seat is lost, the client gets `onLeave` with 4003.
  * - The client gives up an input that was under way in eight crashes, and warns in its console. If the input causes
  *   them, its room is usually set aside before that.
  * - If more than 512 KiB of inputs are unsaved, or about 4,500 small ones, the client forgets the oldest. It warns if

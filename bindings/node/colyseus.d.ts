@@ -17,9 +17,10 @@ export interface AttachOptions {
    * No seat expires during an outage, even if your `onDrop` has set its time. The process also delays its answers to a
    * reconnecting client, so that the client's 15 attempts last for five minutes or more.
    *
-   * If the missing voters are provably stopped or dead, no other process can take the rooms, so they play on. No room
-   * is saved while the cluster is down, so a crash at the end of the outage undoes all play during it. Rooms with
-   * `holdOutput` pause instead, but keep their players.
+   * If the missing voters are provably stopped or dead, no other process can take the rooms, so the players stay
+   * connected. A room that holds its output pauses at once. Any other plays on unsaved for 20 s, and then pauses too.
+   *
+   * With "play", rooms do not hold their output during the outage.
    */
   whenCutOff?: "disconnect" | "play";
   /**
@@ -59,7 +60,7 @@ export interface AttachOptions {
    * crash loses them. The latency of the SDK's debug panel does no harm.
    */
   crashEveryMs?: number;
-  /** The `saveEveryMs` of movable rooms that set none. Default 1,000 with `defineServer`, and 0 with `attach`. */
+  /** The `saveEveryMs` of movable rooms that set none. Default 1,000. */
   saveEveryMs?: number;
   /**
    * Whether the listings of movable rooms have the process' `publicAddress`. Default `false`, because a client would
@@ -147,7 +148,7 @@ export interface AttachOptions {
  * `/__ready`. Call it once in every process, before `listen`. `defineServer` calls it for you.
  *
  * Call it yourself if you create the server with a `ClusterPresence` and a `ClusterDriver`, and remove the server's
- * `publicAddress`. `attach(server, { saveEveryMs: 1000 })` then does the rest of what `defineServer` does.
+ * `publicAddress`. `attach(server)` then does the rest of what `defineServer` does.
  *
  * A player who enters at another process than the room's is connected to that one, whether the room is movable or not.
  * So your processes can share one port, behind a round-robin load balancer or in PM2's cluster mode.
@@ -216,9 +217,8 @@ export declare function attach(server: object, options?: AttachOptions): void;
  * movable rooms is loaded only once the game has such a room. Until then, it wraps no timer function, and starts no
  * thread or async hook. `ClusterDriver` in `lib/driver.d.ts` describes how joins wait, and where a new room runs.
  *
- * `quorate` takes the options of a node, of a presence and of `attach`. Two defaults differ: `saveEveryMs` is 1,000,
- * and `isolateTests` is on unless the node has `seeds`, `secret`, `secretFile`, `dataDir`, `bootstrapExpect` or
- * `config`.
+ * `quorate` takes the options of a node, of a presence and of `attach`. One default differs: `isolateTests` is on unless
+ * the node has `seeds`, `secret`, `secretFile`, `dataDir`, `bootstrapExpect` or `config`.
  *
  * The presence is `server.options.presence`. If you pass your own `ClusterPresence` as `presence`, give the node's
  * options to that.
@@ -298,8 +298,8 @@ export interface MovableOptions<Room = any> {
   state?: new (...args: any[]) => object;
   /**
    * How often the room is saved, so that it can be restored after a crash. At least 20. With 0, it is saved only when
-   * players join or leave, or when `save`, `holdOutput` or a reliable client needs it. The default is the server's
-   * `saveEveryMs`: 1,000 with `defineServer`, and otherwise 0.
+   * players join or leave, or when `save`, held output or a reliable client needs it. The default is the server's
+   * `saveEveryMs`, which is 1,000.
    *
    * A room is saved only if it has changed. At this interval, quorate compares the room's values with those of its last
    * save, which costs a small part of a save. So it also finds changes from outside, as by an HTTP route. A running
@@ -335,8 +335,7 @@ export interface MovableOptions<Room = any> {
    * on, but cannot move, and a crash ends its match. The warning names its largest field. A field counts with all that
    * it leads to, such as the variables of a closure or the whole buffer of a typed array.
    *
-   * A room with hooks keeps its last save instead, and warns with `QUORATE_SAVE_FAILED`. If its first save is too
-   * large, it is not created.
+   * A room with hooks warns with `QUORATE_SAVE_FAILED` instead. If its first save is too large, it is not created.
    */
   saveEveryMs?: number;
   /**
@@ -430,28 +429,50 @@ export interface MovableOptions<Room = any> {
   holdSeats?: boolean;
   /**
    * Whether messages, patches and closes wait, in order, until a save covers them, so that a crash undoes nothing that
-   * a player has seen. Default `false`.
+   * a player has seen. By default they do while the room has no game loop.
    *
-   * The room then saves at once when it has something to send, and sends its next patch with that save. On several
-   * machines, each turn waits for one write to the cluster, and a store gets at most twice its usual requests. On one
-   * machine with a store, each turn waits for an upload, which simultaneous turns share. A room whose state changes 20
-   * times a second is saved 20 times a second, so leave this off in real-time games.
+   * The room then saves at once when it has something to send, or has handled an input. On several machines, each turn
+   * waits for one write to the cluster, and a store gets at most twice its usual requests. On one machine with a store,
+   * each turn waits for an upload, which simultaneous turns share. You need no `save` before a broadcast.
    *
-   * A room needs it if it has no game loop, and sends messages that it does not repeat in `onReconnect`. It can do
-   * without it if its state has all that players need. `crashEveryMs` shows which is the case.
+   * ### The default
+   *
+   * A game loop is that of `setSimulationInterval`, `setTimestep` or `setFixedTimestep`, or an interval of at most
+   * 100 ms. An interval that starts during play counts after 3 s. The room holds its output again when the loop stops.
+   * `LobbyRoom`, `QueueRoom`, `RelayRoom` and their subclasses do not hold their output by default.
+   *
+   * Set the option to `false` in a real-time game without such a loop, such as one that relays positions. It would
+   * otherwise be saved up to 20 times a second, with the warning `QUORATE_OUTPUT_DELAYED`. Set it to `true` in a
+   * turn-based game that has a loop. The room then also sends its next patch with each save.
+   *
+   * ### Async calls
    *
    * A save cannot hold a function that is half done, so what an async handler sends before an `await` waits until the
-   * handler ends. If handlers keep overlapping for 100 ms, new inputs wait until the running ones have ended. You need
-   * no `save` before a broadcast.
+   * handler ends. That wait lasts at most 1 s, or 5 s with `true` or with reliable clients. If handlers keep overlapping
+   * for 100 ms, new inputs wait until the running ones have ended.
+   *
+   * ### Joins
+   *
+   * On one machine with a store, a new player's confirmation, first state and messages from `onJoin` do not wait for
+   * the upload, so players also join while the store is down. A crash before the upload costs that player's seat. With
+   * `true` or with reliable clients, the join waits up to 2 s for the upload.
    *
    * ### When the room cannot be saved
    *
-   * The room plays on without holding its output if it holds something that cannot move, if the cluster refuses its
-   * save, if the store is down, or if more than 16 MiB of output wait. It then warns with `QUORATE_OUTPUT_NOT_HELD`,
-   * and holds its output again once a save is safe.
+   * While the store is slow or down, or the cluster refuses the save, the output stays held. After 3 s the room pauses,
+   * with the warning `QUORATE_OUTPUT_WAITS`, so that no turn expires unseen. If it has to move meanwhile, its next
+   * process sends the messages. A player for whom more than 16 MiB wait is disconnected with the code 4002.
    *
-   * If an upload is only slow, as with a large state, the room waits for it within the same limits as `save`. If its
-   * process has no majority, it pauses, unless `whenCutOff` is "play".
+   * A room that holds something that cannot move gives up its last save before it sends anything. A crash then ends its
+   * match, as in plain Colyseus, until the room can be saved again.
+   *
+   * ### A move that a crash has swallowed
+   *
+   * A client without `reliable` does not repeat an input that was under way, and misses a message that was. If its match
+   * stands still after a crash, the player is disconnected with the code 4002 and the warning `QUORATE_MATCH_STALLED`.
+   * That happens after 30 s without any input or output, or after three times the match's longest time between two
+   * inputs if that is more. It does not happen if the room was that silent before the crash, while it has a pending
+   * timeout, or if its `onReconnect` has sent a message or has asked `wasSetBack`.
    */
   holdOutput?: boolean;
   /**
@@ -475,7 +496,7 @@ export interface MovableOptions<Room = any> {
    * To avoid all this, let such code call a method of the room's class. A setter, an arrow function in a field and
    * `client.send` do not wake the room.
    *
-   * A deploy loses nothing either way, and `holdOutput` still covers all that players see. A room with `MovableHooks`
+   * A deploy loses nothing either way, and held output still covers all that players see. A room with `MovableHooks`
    * ignores this option, with the warning `QUORATE_DEEP_SLEEP_IGNORED`.
    */
   deepSleep?: boolean;
@@ -731,6 +752,8 @@ export interface MovableHooks<Cached = any> {
  * - The room holds resizable, shared or detached memory, a `DOMException`, or a subclass of `RegExp`, `URL`, `Promise`
  *   or a typed array. Use the plain type.
  * - The room holds a small `Buffer` together with a `subarray` of it. Copy one of them with `Buffer.from`.
+ * - The room holds the `buffer` of a small `Buffer`, or a typed array over it, which has unrelated data of the process.
+ *   Copy the bytes with `new Uint8Array(bytes)`.
  * - The room holds another room. Store that room's id, and use `remoteRoomCall`.
  * - An object was created after `onCreate`, and its class has both `#private` members and constructor arguments. Use
  *   ordinary fields and methods, or give the arguments defaults.
@@ -769,7 +792,8 @@ export interface MovableHooks<Cached = any> {
  *
  * 1. The seat of a player whose connection breaks may be held. See `holdSeats`.
  * 2. A join, a leave and a disposal wait for the cluster, as they would for Redis. A new room's wait for its first
- *    player begins only once it is listed. If its creation hangs, it is disposed of after ten minutes.
+ *    player begins only once it is listed. If its creation hangs, it is disposed of after ten minutes. The output of a
+ *    room without a game loop waits for a save, and so for the end of an async call (see `holdOutput`).
  * 3. A returning player is sent only what differs, and the others get a patch just before that. The header of
  *    `lib/colyseus/state/catch-up.cjs` lists the callbacks. A return also succeeds if it comes before a slow `onDrop`
  *    has kept the seat, or if its connection breaks again.
@@ -816,8 +840,8 @@ export declare function movable<Game extends new (...args: any[]) => object>(
 
 /**
  * Saves a movable room now. When it resolves, no crash takes the room back before this moment, so await it before you
- * tell players a result that must stay. It rejects if the room could not be saved. The sections below say which losses
- * of machines the save survives.
+ * tell players a result that must stay. The sections below say which losses of machines the save survives, and when it
+ * rejects.
  *
  * A restored room has the saved data, but does not resume the method that was waiting here. So use a timer to retry the
  * work that comes after the save. In a deploy, a room stays paused for up to 6 s, so that a method that awaits `save`
@@ -832,15 +856,15 @@ export declare function movable<Game extends new (...args: any[]) => object>(
  * - On one machine without a store, it waits until that machine's processes have the save, which then survives as much
  *   as the rest of the state.
  *
- * ### A store that is slow or down
+ * ### Outages and errors
  *
- * While the store is down, the match plays on without this protection. `save` then resolves with the warning
- * `QUORATE_SAVE_NOT_STORED`, and later calls do not wait until the store has caught up. The first call waits for 5 s if
- * the store answers with errors, and for the 10 s that a request takes to fail if it does not answer. If the store
- * works but the upload is slow, `save` waits for up to two minutes, or for 5 s while the room has to move.
+ * While the store is slow or down, or the cluster has no majority, `save` keeps waiting. It rejects only if waiting is
+ * of no use: the room holds something that cannot be saved, the room has ended or left this process, the node has
+ * stopped, or the room has had to move for 5 s. If nothing catches that error, the process goes on with the warning
+ * `QUORATE_SAVE_FAILED`.
  *
- * Before a step that you cannot take back, such as a payment, pass `{ strict: true }`. If the store is slow or down,
- * the call then rejects with `NOTSTORED` within about 5 s, so catch the error and try again.
+ * With `{ strict: true }`, it does not wait through an outage. If the store is slow or down, it rejects with `NOTSTORED`
+ * within about 5 s. Use that in a timer that tries again, whose calls would otherwise pile up.
  *
  * ### Why rewards do not belong in `onLeave` or `onDispose`
  *
@@ -873,7 +897,7 @@ export declare function save(room: object, options?: { strict?: boolean }): Prom
  *
  * If a second prompt does no harm, send it in every `onReconnect`, which also covers page reloads and broken
  * connections. A prompt is not enough if the client builds its screen from a series of messages. Such a game needs
- * `holdOutput`.
+ * held output.
  */
 export declare function wasSetBack(room: object, client?: { sessionId: string }): boolean;
 

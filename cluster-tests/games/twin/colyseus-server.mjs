@@ -51,10 +51,10 @@ async function onQuorate(games) {
   const presence = new ClusterPresence({ cluster: "my-game", isolateTests: true });
   const server = new Server({ transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
   for (const game of games) {
-    const options = { saveEveryMs: 1000, ...(game === "held" && { holdOutput: true }) };
-    server.define(game, movable(Arena, options)).filterBy(["code"]);
+    // The arena is a real-time game without a loop, which would hold its output by default.
+    server.define(game, movable(Arena, { holdOutput: game === "held" })).filterBy(["code"]);
   }
-  server.define("faulty", movable(FaultyRoom, { saveEveryMs: 1000 }));
+  server.define("faulty", movable(FaultyRoom));
   attach(server);
   return server;
 }

@@ -44,7 +44,7 @@ class Unsavable extends Counter {
 const movableRooms = () => ({
   counter: defineRoom(movable(Counter)),
   party: defineRoom(movable(Counter)).filterBy(["code"]),
-  unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0 })),
+  unscheduled: defineRoom(movable(Counter, { saveEveryMs: 0, holdOutput: false })),
   unsavable: defineRoom(movable(Unsavable)),
   exiting: defineRoom(movable(Exiting)),
   numbered: defineRoom(movable(Numbered)),

@@ -270,6 +270,8 @@ for (let seed = first; seed <= last; seed++) {
 
 check("many new timers keep what they have captured, and are inspected before the save", async (it) => {
   await it.enter("create", "crowded");
+  // The first patch is held, and must not cause the save.
+  await world.pass(100);
   const { contents } = it.match;
   const { save } = contents;
   const counts = [];
