@@ -473,6 +473,8 @@ export interface MovableOptions<Room = any> {
    * That happens after 30 s without any input or output, or after three times the match's longest time between two
    * inputs if that is more. It does not happen if the room was that silent before the crash, while it has a pending
    * timeout, or if its `onReconnect` has sent a message or has asked `wasSetBack`.
+   *
+   * The same rule applies to a single player whose seat quorate has held through a broken connection.
    */
   holdOutput?: boolean;
   /**

@@ -135,7 +135,7 @@ export type WarningCode =
    */
   | "QUORATE_OUTPUT_DELAYED"
   /**
-   * A match has stood still since a crash, so its players were disconnected. Use `reliable` in the client, or send the
+   * A match has stood still since a crash or a broken connection, so players were disconnected. Use `reliable` in the client, or send the
    * prompt again in `onReconnect`.
    */
   | "QUORATE_MATCH_STALLED"
@@ -222,8 +222,8 @@ export type WarningCode =
    */
   | "QUORATE_SAVE_FAILED"
   /**
-   * A new room has the id of a save that no process can restore. That is expected after a change of `version`.
-   * Otherwise check the release.
+   * A new room has the id of a save that no process can restore, which is kept for 24 hours. That is expected after a
+   * change of `version`. Otherwise check the release.
    */
   | "QUORATE_SAVE_REPLACED"
   /** A singleton room was lost, and its replacement has failed. Correct the error in the text. */

@@ -3,7 +3,7 @@
 
 /** The mean time before a player's next input. With the round trip, a card table makes a move a second. */
 const THINK_MS = { cards: 900, arena: 50 };
-const PATIENCE_MS = 60_000;
+const PATIENCE_MS = 90_000;
 const ASK_AGAIN_MS = 2_000;
 
 const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
@@ -29,8 +29,6 @@ class Player {
   played = [];
   /** The moves that the state has shown and then lacked. */
   undone = new Set();
-  /** The number of inputs that the player is about to send. */
-  thinking = 0;
   isStopped = false;
   /** The close code, once the client has given up. */
   left;
@@ -66,13 +64,11 @@ class Player {
   /** The wait is random, so that inputs do not keep step with patches and saves. */
   #think(turn) {
     const send = () => {
-      this.thinking--;
       if (this.isStopped || this.left) return;
       this.room.send("input", { number: this.inputs.push({ at: performance.now(), turn }), turn });
       if (this.game === "arena") this.#think();
       else this.#note(`move ${turn}`);
     };
-    this.thinking++;
     setTimeout(send, THINK_MS[this.game] * (0.5 + Math.random()));
   }
 
@@ -129,21 +125,8 @@ class Match {
   async goesOn() {
     const before = this.players.map(({ inputs }) => inputs.length);
     const hasPlayed = () => this.players.every(({ confirmed, seat }) => confirmed > before[seat]);
-    await until(() => hasPlayed() || this.players.some(({ left }) => left) || this.#isStuck());
+    await until(() => hasPlayed() || this.players.some(({ left }) => left));
     return hasPlayed();
-  }
-
-  /**
-   * Proves a hang, which saves waiting for it: no prompt and no move is under way, and a card table has no timer.
-   * Reliable clients do not ask, because a further input could hide a hang.
-   */
-  async #isStuck() {
-    if (this.variant !== "stock" || this.game !== "cards" || this.players.some(({ thinking }) => thinking))
-      return false;
-    const events = () => sum(this.players.map((player) => player.events.length));
-    const before = events();
-    await this.#askTwice(false);
-    return events() === before;
   }
 
   /** The first questions follow all inputs, so the second answers follow all of their effects. */
@@ -164,7 +147,7 @@ class Match {
       matches: 1,
       inputs: sum(players.map(({ inputs }) => inputs.length)),
       ended: Number(players.some(({ left }) => left)),
-      hung: Number(hasHung || !record),
+      hung: Number((hasHung || !record) && !players.some(({ left }) => left)),
       wrong: Number(Boolean(record) && !(await until(() => players.every(isRight)))),
       undone: new Set(players.flatMap(({ undone }) => [...undone])).size,
     };

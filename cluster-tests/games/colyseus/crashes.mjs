@@ -22,7 +22,7 @@ const HARMS = {
 const COLUMNS = { matches: "matches", inputs: "inputs", ...HARMS };
 /** The harms that the manual states for each game and variant. Any other fails the round. */
 const ALLOWED = {
-  cards: { stock: ["hung", "lost", "missed", "repeated"], reliable: [], held: [] },
+  cards: { stock: ["ended", "lost", "missed", "repeated"], reliable: [], held: [] },
   arena: { stock: ["hung", "undone", "lost", "missed", "repeated"], reliable: ["undone", "repeated"], held: [] },
 };
 /** Without held output, the store may lack a match that is younger than `store_loss`. */

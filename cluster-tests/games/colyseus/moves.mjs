@@ -314,10 +314,12 @@ await play("a former owner that wakes does not refuse the token of its successor
   assert.notEqual((await player.agrees()).pid, owner.pid);
 });
 
-await play("a player that reconnects while saves fail survives the owner's death", 3, {}, async (fleet) => {
+// A room that holds its output would give up its last save instead.
+const UNHELD = { holdOutput: false };
+await play("a player that reconnects while saves fail survives the owner's death", 3, UNHELD, async (fleet) => {
   const player = await fleet.enter(fleet.address, "create", "game", { name: "first" });
-  await player.ask("spoilSaves");
   await player.mature();
+  await player.ask("spoilSaves");
   fleet.reroute(fleet.sides);
   await player.comesBack();
   await move(fleet, player, "SIGKILL");

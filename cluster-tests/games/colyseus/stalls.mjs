@@ -191,7 +191,9 @@ await play("a join in flight survives the end of a stopped owner's session", 3, 
   assert.equal((await friend).roomId, player.room.roomId);
 });
 
-await play("players notice nothing while the other voters are stopped", 3, {}, async (fleet, a, b, c) => {
+// A room that holds its output pauses instead.
+const UNHELD = { holdOutput: false };
+await play("players notice nothing while the other voters are stopped", 3, UNHELD, async (fleet, a, b, c) => {
   const [player] = await enter(fleet, a, [a]);
   await player.mature();
   const resume = stop(b, c);

@@ -476,6 +476,27 @@ const SCENES = {
     assert.deepEqual(results, [true, true, true, false, true, false, true]);
   },
 
+  async "by default, even a room with a loop is saved between its calls"() {
+    const room = await enter("default", stock);
+    await add(room, 5_000, "loop", 50);
+    for (const ms of [500, 700]) {
+      await world.pass(1_000 - (performance.now() % 1_000) + ms);
+      await add(room, 790, "query", 800);
+      await crash();
+      // A save from within the call would be restored with a warning.
+      assert.deepEqual(warnings, []);
+    }
+  },
+
+  async "a save that no process can restore is kept"() {
+    const room = await enter("default", stock);
+    await world.finish(machine.kill()({ failures: 5, failedIn: [], failure: "its release is broken" }));
+    await until(() => room.code);
+    expectWarning(/is given up/);
+    const saved = await world.finish(machine.fleet.node.buffers.get(`colyseus:set-aside:save:${room.roomId}`));
+    assert.equal(world.part("save/format").unpack(saved).name, "default");
+  },
+
   async "a loop that starts does not release what is held"() {
     const room = await enter("default", stock);
     machine.isCut = true;
@@ -527,6 +548,16 @@ const SCENES = {
     await crash();
     await until(() => room.code === 4002);
     expectWarning(/has not gone on/);
+  },
+
+  async "a player whose move a broken connection has swallowed leaves visibly, and alone"() {
+    const [room, other] = [await enter("table", stock), await enter("table", stock)];
+    await add(room);
+    room.send("add");
+    links[0].break();
+    await until(() => room.code === 4002);
+    expectWarning(/has not gone on/);
+    assert.equal(other.code, undefined);
   },
 
   async "a silent match stays if it has gone on, has a timer, was prompted, was idle or is reliable"() {

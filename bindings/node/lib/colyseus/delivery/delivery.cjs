@@ -29,7 +29,7 @@
 // `frames.cjs` specifies the protocol, and `bindings/node/test/parity/crashes.cjs` tests it.
 //
 // Invariant: until a type of room with `holdOutput: false` meets a reliable client, its sockets and the times of its saves
-// are left alone. So are the times of the saves while a room has a game loop.
+// are left alone.
 "use strict";
 
 const { randomInt } = require("node:crypto");
@@ -123,6 +123,7 @@ class Delivery {
     this.replay = new Replay(this, activity, status, seats);
     /** @type {Stall} */
     this.stall = new Stall(activity, seats, this);
+    seats.absentPlayers.onBroken = ({ sessionId }) => this.stall.noteLoss([sessionId]);
     activity.inbox.gate = this;
   }
 
@@ -135,6 +136,11 @@ class Delivery {
     return this.plan.holdsOutput === true || this.ledgers.size > 0 || expecting.has(this.plan);
   }
 
+  /** Whether saves fall between the room's async calls. By default they try to even in a room with a game loop. */
+  get awaitsCalls() {
+    return this.isInUse || (this.output !== undefined && !this.isAskedFor);
+  }
+
   /** @param {string} sessionId */
   isReliable(sessionId) {
     return Boolean(this.ledgers.get(sessionId)?.page);
@@ -143,7 +149,7 @@ class Delivery {
   /** Returns whether a player comes back from a crash, with a client that does not make up for it. @param {string} sessionId */
   wasSetBack(sessionId) {
     // A game that asks this repeats its own prompts.
-    this.stall.doubt = undefined;
+    this.stall.clear();
     return this.#setBack.has(sessionId) && (!this.isReliable(sessionId) || this.#uncounted.has(sessionId));
   }
 
@@ -203,9 +209,9 @@ class Delivery {
     const { ref, sessionId } = client;
     const connection = this.#connections.get(ref);
     if (this.#setBack.has(sessionId)) outside(() => setTimeout(() => this.#warnOfStaleMessages(), HELLO_MS).unref());
+    this.#setBack.delete(sessionId);
     // The game has sent its prompt again.
-    if (this.#setBack.delete(sessionId) && this.room.onReconnect && this.seats.queueOf(sessionId)?.length)
-      this.stall.doubt = undefined;
+    if (this.room.onReconnect && !connection?.isEntering && this.seats.queueOf(sessionId)?.length) this.stall.clear();
     if (!connection || connection.isConfirmed) return handle();
     const pass = () => {
       connection.passConfirmation = undefined;
@@ -375,7 +381,7 @@ class Delivery {
   /** Saves a new seat. That waits for the room's async calls only if the game has asked for exact saves. */
   saveJoin() {
     const saving = this.saver.save();
-    if (this.isAskedFor || !this.isInUse) return saving;
+    if (this.isAskedFor || !this.awaitsCalls) return saving;
     this.calls.joins++;
     outside(() => saving.finally(() => this.calls.joins--));
     return saving;
@@ -394,13 +400,13 @@ class Delivery {
       await saving;
     } finally {
       this.calls.waitingForSave--;
-      if (this.isInUse && this.calls.isAnyPending) this.#saveAfterCalls();
+      if (this.awaitsCalls && this.calls.isAnyPending) this.#saveAfterCalls();
     }
   }
 
   /** Replaces a save from the middle of a call, because a restore from it would lose the rest of that call. */
   #saveAfterCalls() {
-    setImmediate(() => this.saver.save().then(() => (this.output?.isOn ? this.durability.upload() : this.secure())));
+    setImmediate(() => this.saver.save().then(() => this.secure()));
   }
 
   get #savesMessages() {

@@ -36,8 +36,6 @@ const { messageOf, warnOnce } = require("../../warnings.cjs");
 
 /** How much may wait for one player. */
 const BYTES_MAX = 16 * 1024 * 1024;
-/** How long a room that leaves this process waits for its output to be sent. */
-const FLUSH_MS = 2_000;
 /** A room pauses when its output has waited this long for the store, or for a save that fails. */
 const STUCK_MS = 3_000;
 const RETRY_MS = 200;
@@ -314,7 +312,7 @@ class HeldOutput {
     while (this.#holds(this.#committed)) {
       const [last, saves, failovers] = [this.#committed, this.#saves, this.#failovers];
       if (durability.needsUpload && this.#safeSaves < saves && !(await this.#await(durability.upload()))) {
-        await sleep(RETRY_MS);
+        await sleep(RETRY_MS, undefined, { ref: false });
         continue;
       }
       // The last save of a move has these messages.
@@ -331,9 +329,9 @@ class HeldOutput {
     this.#isConfirming = false;
   }
 
-  /** Resolves when all frames are sent, or when the store has had its time. */
-  flushed() {
-    return until(() => !this.isWaiting, FLUSH_MS, 1, 25);
+  /** Resolves when all frames are sent, or when the store has had its time. @param {number} ms */
+  flushed(ms) {
+    return until(() => !this.isWaiting, ms, 1, 25);
   }
 
   /** Returns the messages that wait for each stock client. @returns {Array<[string, Uint8Array[]]>} */
@@ -346,7 +344,7 @@ class HeldOutput {
       ]);
   }
 
-  /** Drops the output of a copy whose match goes on elsewhere. */
+  /** Drops the output of a copy that leaves this process. */
   stop() {
     for (const { cancel } of this.#take(() => true)) cancel?.();
   }

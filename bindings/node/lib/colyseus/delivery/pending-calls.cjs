@@ -18,7 +18,7 @@ const URGENT_OVERLAP_MS = 100;
  * @property {import("../room/status.cjs").RoomStatus} status
  * @property {import("../players/seats.cjs").Seats} seats
  * @property {boolean} hasCacheHooks whether the room has `onCacheRoom` or `onRestoreRoom`
- * @property {{ isInUse: boolean, isAskedFor: boolean, output?: { isOn: boolean } }} delivery
+ * @property {{ awaitsCalls: boolean, isAskedFor: boolean, output?: { isOn: boolean } }} delivery
  */
 
 class PendingCalls {
@@ -73,7 +73,7 @@ class PendingCalls {
   #isWorthWaiting(waitedMs) {
     const { activity, delivery } = this;
     const { stage } = this.status;
-    if (!delivery.isInUse || stage !== "playing" || !this.isAnyPending) return (this.#isFutile = false);
+    if (!delivery.awaitsCalls || stage !== "playing" || !this.isAnyPending) return (this.#isFutile = false);
     if (this.joins > 0 && !delivery.isAskedFor) return false;
     // A room that awaits a long timer cannot be saved, which the save reports.
     if (this.#isFutile || activity.sleeps().some((ms) => ms >= SHORT_MS)) return false;

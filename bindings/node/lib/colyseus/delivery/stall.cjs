@@ -5,6 +5,8 @@
 // a match counts as stalled only if it was being played at the crash, and if neither side does anything for much longer
 // than any of its turns has taken. A call of the room that was cut off can stall reliable clients too.
 //
+// The same holds for one player whose seat quorate has kept through a broken connection, as when its forwarder has died.
+//
 // Invariant: this closes only connections, so the game decides what becomes of the room.
 "use strict";
 
@@ -15,12 +17,13 @@ const SILENCE_MIN_MS = 30_000;
 /** How many times as long as the match's longest time between two inputs the silence must last. */
 const SILENCE_FACTOR = 3;
 
-/** What the room may have lost. @typedef {"input" | "call"} Doubt */
-/** @typedef {{ quietMs: number, gapMs: number, doubt?: Doubt }} SavedStall */
+/** @typedef {{ quietMs: number, gapMs: number, doubted: string[] }} SavedStall */
 
 class Stall {
-  /** Set until the match is seen to go on. @type {Doubt | undefined} */
-  doubt;
+  /** The players who may be waiting in vain, until the match is seen to go on. @type {Set<string>} */
+  #doubted = new Set();
+  /** Whether a call was cut off, which a reliable client cannot make up for. */
+  #isCutOff = false;
   /** The wall clock at the latest input, which unlike the other clocks is the same in a restored room. */
   #inputAt = NaN;
   #gapMs = 0;
@@ -46,48 +49,69 @@ class Stall {
     const now = Date.now();
     if (now - this.#inputAt > this.#gapMs) this.#gapMs = now - this.#inputAt;
     this.#inputAt = now;
-    this.doubt = undefined;
+    this.clear();
+  }
+
+  /** Notes that the match goes on, or that the game repeats its own prompts. */
+  clear() {
+    if (this.#doubted.size > 0) this.#doubted.clear();
+    this.#isCutOff = false;
+  }
+
+  /** Notes that an input of these players, or a message to them, may be lost. @param {Iterable<string>} sessionIds */
+  noteLoss(sessionIds) {
+    if (!(Date.now() - this.#inputAt < this.#limitMs)) return;
+    for (const sessionId of sessionIds) this.#doubted.add(sessionId);
+    this.#frames = -1;
+  }
+
+  /** Notes that the rest of one of the room's calls will never run. */
+  noteCutOff() {
+    this.noteLoss(this.seats.all.keys());
+    this.#isCutOff = this.#doubted.size > 0;
   }
 
   /** @returns {SavedStall | undefined} */
   save() {
     if (Number.isNaN(this.#inputAt)) return undefined;
-    return { quietMs: Date.now() - this.#inputAt, gapMs: this.#gapMs, doubt: this.doubt };
+    return { quietMs: Date.now() - this.#inputAt, gapMs: this.#gapMs, doubted: [...this.#doubted] };
   }
 
   /** @param {import("../save/format.cjs").Saved} saved @param {number} idleMs */
   restore({ delivery, isPlanned, underWay }, idleMs) {
     if (!delivery?.stall) return;
-    const { quietMs, gapMs, doubt } = delivery.stall;
-    [this.#inputAt, this.#gapMs, this.doubt] = [Date.now() - quietMs - idleMs, gapMs, doubt];
-    if (isPlanned || quietMs + idleMs >= this.#limitMs) return;
-    this.doubt = underWay ? "call" : (doubt ?? "input");
+    const { quietMs, gapMs, doubted } = delivery.stall;
+    [this.#inputAt, this.#gapMs, this.#doubted] = [Date.now() - quietMs - idleMs, gapMs, new Set(doubted)];
+    if (underWay && !isPlanned) this.noteCutOff();
+    else if (!isPlanned) this.noteLoss(this.seats.all.keys());
   }
 
   /** Whether the room may yet go on by itself, or its players have had no chance to. */
   get #isWaiting() {
     const { activity, seats, delivery } = this;
     if (!delivery.output?.isOn || delivery.output.isWaiting || activity.isPaused) return true;
-    if (seats.absentPlayers.isAwaiting || activity.work().length > 0) return true;
+    if (seats.absentPlayers.absent.size > 0 || activity.work().length > 0) return true;
     return activity.active().some((task) => task.countsTime && task.settings[0] === "setTimeout");
   }
 
   /** Call this about once a second. */
   look() {
-    if (!this.doubt) return;
+    if (this.#doubted.size === 0) return;
     const { delivery } = this;
     const frames = Number(delivery.output?.count);
     if (frames !== this.#frames || this.#isWaiting) [this.#frames, this.#silentSince] = [frames, performance.now()];
     if (performance.now() - this.#silentSince < this.#limitMs) return;
     const { room } = this.activity;
-    const clients = room.clients.filter(({ sessionId }) => this.doubt === "call" || !delivery.isReliable(sessionId));
-    this.doubt = undefined;
+    const clients = room.clients.filter(
+      ({ sessionId }) => this.#doubted.has(sessionId) && (this.#isCutOff || !delivery.isReliable(sessionId)),
+    );
+    this.clear();
     if (clients.length === 0) return;
     warn(
       "QUORATE_MATCH_STALLED",
       `players of the room ${room.roomId} ('${room.roomName}') are disconnected, because their match has not gone on since it was interrupted. A move may have been lost. Use reliable() in the client, or send the prompt again in onReconnect`,
     );
-    for (const client of clients) client.leave(WITH_ERROR, "the match has not gone on after a crash");
+    for (const client of clients) client.leave(WITH_ERROR, "the match has not gone on since it was interrupted");
   }
 }
 

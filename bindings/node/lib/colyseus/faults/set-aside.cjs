@@ -78,6 +78,18 @@ async function setAside(node, roomId, bytes, fault) {
 }
 
 /**
+ * Keeps a save that no process restores, unless it is only a note. It never rejects, because players are waiting.
+ *
+ * @param {Writer} node
+ * @param {string} roomId
+ * @param {Buffer} bytes
+ * @param {string} cause
+ */
+async function keepUnrestored(node, roomId, bytes, cause) {
+  if (!unpack(bytes)?.lacks) await setAside(node, roomId, bytes, { cause }).catch(() => {});
+}
+
+/**
  * Returns what is kept of a room that is set aside.
  *
  * @param {any} node
@@ -96,6 +108,7 @@ module.exports = {
   decodeMessage,
   encodeMessage,
   explanationKey,
+  keepUnrestored,
   readSetAside,
   setAside,
   writeAll,

@@ -31,6 +31,8 @@ const { signal, until } = require("../wait.cjs");
 /** How long a hand-over waits for joins, leaves and async calls to end. */
 const SETTLE_MS = 3_000;
 const HURRIED_MS = 500;
+/** How long a paused room waits for its held output to be sent. The rest moves with it. */
+const FLUSH_MS = 2_000;
 /** How much longer a paused room waits for a call that awaits `save(room)`. That call gives up before. */
 const UPLOAD_MS = 5_000;
 /**
@@ -126,7 +128,7 @@ class Departure {
     };
     patch();
     if (output?.isWaiting) {
-      await output.flushed();
+      await output.flushed(FLUSH_MS);
       patch();
     }
     const saved = capture(match, isOnlyState);

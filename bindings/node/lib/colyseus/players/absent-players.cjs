@@ -132,6 +132,8 @@ class AbsentPlayers {
   seatMs = 0;
   /** Called before a seat is held. @type {(client: Client) => boolean} */
   mayHold = () => true;
+  /** Called when a client stays in the room although its connection has broken. @type {(client: Client) => void} */
+  onBroken = () => {};
   /** Returns whether `delivery.cjs` keeps a client's last messages. @type {(client: Client) => boolean} */
   isReliable = () => false;
   /**
@@ -264,6 +266,7 @@ class AbsentPlayers {
    * @param {{ isQuiet: boolean, awaitMs?: number, holdMs?: number }} how
    */
   hold(client, { isQuiet, awaitMs = GRACE_MS, holdMs = this.seatMs - awaitMs }) {
+    if (awaitMs === 0) this.onBroken(client);
     this.copies.part(client);
     const queue = this.internals.beginQueue(client);
     const isKeptOut = this.keepsOut(client);
@@ -336,6 +339,7 @@ class AbsentPlayers {
     if (isReachable && this.room.patchRate) this.room.broadcastPatch();
     if (!this.room.clients.includes(client) || ref.closing) return;
     this.internals.ignoreClose(client);
+    if (!isReachable) this.onBroken(client);
     this.hold(client, { isQuiet });
     ref.close(MAY_RECONNECT);
   }

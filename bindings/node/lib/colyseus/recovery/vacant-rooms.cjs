@@ -52,7 +52,7 @@
 "use strict";
 
 const { Arrival } = require("../move/arrival.cjs");
-const { KEEP_HOURS, setAside } = require("../faults/set-aside.cjs");
+const { KEEP_HOURS, keepUnrestored, setAside } = require("../faults/set-aside.cjs");
 const { Suspect } = require("../faults/suspect.cjs");
 const { tellOfSetAside } = require("../players/last-messages.cjs");
 const { Ring, drawPlace } = require("../move/takeover-order.cjs");
@@ -308,8 +308,7 @@ class VacantRooms {
     const saved = unpack(expected);
     const giveUp = async (/** @type {string} */ why) => {
       warn("QUORATE_ROOM_GIVEN_UP", `the room ${roomId} is given up: ${why}`);
-      // A full cluster must not keep the players waiting.
-      if (!saved?.lacks) await setAside(fleet.node, roomId, expected, { cause: why }).catch(() => {});
+      await keepUnrestored(fleet.node, roomId, expected, why);
       await claim.finish().catch(() => releaseClaim(claim, undefined, fleet.lifecycle));
       if (saved) await fleet.singletons.replace(saved);
     };

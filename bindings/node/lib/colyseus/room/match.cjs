@@ -12,6 +12,7 @@ const { outside } = require("../tasks/scopes.cjs");
 const { watchPromises } = require("../tasks/awaits.cjs");
 const { RemoteCalls } = require("../matchmaker/remote-calls.cjs");
 const { Arrival } = require("../move/arrival.cjs");
+const { keepUnrestored } = require("../faults/set-aside.cjs");
 const { Contents } = require("../save/contents.cjs");
 const { Delivery } = require("../delivery/delivery.cjs");
 const { HeldOutput } = require("../delivery/held-output.cjs");
@@ -35,6 +36,8 @@ const OBSTACLE_LENGTH_MAX = 400;
 const RETRY_MS = 1_000;
 /** How long an ending room waits for reconnecting players, so that they receive its close code. */
 const FAREWELL_MS = 1_000;
+/** How long a shutdown waits for the held output of a room that has ended. */
+const FLUSH_MS = 5_000;
 
 /** @typedef {import("../../../index.js").Claim} Claim */
 /** @typedef {import("../fleet.cjs").Fleet} Fleet */
@@ -231,8 +234,10 @@ class Match {
         `a room with the id '${room.roomId}' exists already. If each process creates it, use 'singleton: true'`,
       );
     }
-    if (claim.saved)
+    if (claim.saved) {
       warn("QUORATE_SAVE_REPLACED", `a new room ${room.roomId} replaces a save that no process can restore`);
+      await keepUnrestored(fleet.node, room.roomId, claim.saved, "a new room has taken its id");
+    }
     this.adoptClaim(claim);
     // Save before any client sees the state. After a crash, the next owner needs the schema's id counter to avoid
     // reusing ids.
@@ -465,7 +470,8 @@ class Match {
     }
     const isOwner = this.#isFinished || (await this.#conclude());
     this.#forget();
-    if (this.delivery.output) fleet.lifecycle.track(this.delivery.output.flushed());
+    const { output } = this.delivery;
+    if (output) fleet.lifecycle.track(output.flushed(FLUSH_MS).then(() => fleet.lifecycle.isLeaving && output.stop()));
     if (isOwner) await onDispose();
   }
 

@@ -74,7 +74,7 @@ async function saveExplicitly(match, isStrict) {
     await activity.callClock.stopFor(outside(() => delivery.awaitInCall(saveSafely(match, isStrict))));
   } catch (error) {
     surviveRejection(error, () => {
-      delivery.stall.doubt = "call";
+      delivery.stall.noteCutOff();
       warnOnce(
         "QUORATE_SAVE_FAILED",
         `save() has failed in a room '${room.roomName}', and nothing catches its error. The code after that call has not run, but the process goes on: ${messageOf(error)}`,
