@@ -200,7 +200,12 @@ await watchSaves(
 const server = await newServer();
 server.define(
   "game",
-  movable(Game, { state: State, saveEveryMs: place.saveEveryMs, reconnectSeconds: place.reconnectSeconds, holdOutput: place.holdOutput }),
+  movable(Game, {
+    state: State,
+    saveEveryMs: place.saveEveryMs,
+    reconnectSeconds: place.reconnectSeconds,
+    holdOutput: place.holdOutput,
+  }),
 );
 server.define("party", movable(class Party extends Room {})).filterBy(["code"]);
 server.define("plain", Plain);
