@@ -8,7 +8,10 @@ const { Room, defineRoom } = require("@colyseus/core");
 const { WebSocketTransport } = require("@colyseus/ws-transport");
 const { defineServer, movable } = require("quorate/colyseus");
 
-const rooms = { plain: defineRoom(class Plain extends Room {}), movable: defineRoom(movable(class Table extends Room {})) };
+const rooms = {
+  plain: defineRoom(class Plain extends Room {}),
+  movable: defineRoom(movable(class Table extends Room {})),
+};
 const transport = new WebSocketTransport();
 const server = defineServer({ rooms, transport, greet: false });
 await server.listen(0, "127.0.0.1");
@@ -24,5 +27,7 @@ function write(count, everyMs) {
   return Promise.all(Array.from({ length: count }, timed));
 }
 
-process.on("message", async (/** @type {[number, number]} */ order) => process.send?.({ result: await write(...order) }));
+process.on("message", async (/** @type {[number, number]} */ order) =>
+  process.send?.({ result: await write(...order) }),
+);
 process.send?.({ result: transport.server.address().port });

@@ -47,7 +47,11 @@ async function measure(checkout, variables, rewriteMs) {
   const folder = mkdtempSync(join(tmpdir(), "store-cost-"));
   const own = { QUORATE_SECRET: randomBytes(32).toString("hex"), QUORATE_RENDEZVOUS: folder, NODE_ENV: "production" };
   const env = { PATH: process.env.PATH, ...bucket.env, ...own, ...variables };
-  const game = fork(join(import.meta.dirname, "game.mjs"), [checkout], { env, execArgv: ["--preserve-symlinks"], silent: true });
+  const game = fork(join(import.meta.dirname, "game.mjs"), [checkout], {
+    env,
+    execArgv: ["--preserve-symlinks"],
+    silent: true,
+  });
   /** @param {number} perSecond */
   const write = async (perSecond) => {
     const [before, start] = [bucket.requests, performance.now()];
@@ -61,7 +65,11 @@ async function measure(checkout, variables, rewriteMs) {
     game.send([40, 50]);
     await resultOf(game);
     const [rare, busy] = [await write(1), await write(100)];
-    const [plain, movable] = await Promise.all([timeJoins(port, "plain", 0), timeJoins(port, "movable", 600), write(100)]);
+    const [plain, movable] = await Promise.all([
+      timeJoins(port, "plain", 0),
+      timeJoins(port, "movable", 600),
+      write(100),
+    ]);
     return {
       "write, ms, at 1/s": rare.ms,
       "at 100/s": busy.ms,
@@ -86,6 +94,7 @@ for (const checkout of process.argv.slice(2)) sides.push([checkout, resolve(chec
 /** @type {Record<string, object>} */
 const table = {};
 for (const [bucket, rewriteMs] of Object.entries({ "30 ms": 0, "one write a second": 1_000 }))
-  for (const [name, checkout, variables] of sides) table[`${bucket}, ${name}`] = await measure(checkout, variables, rewriteMs);
+  for (const [name, checkout, variables] of sides)
+    table[`${bucket}, ${name}`] = await measure(checkout, variables, rewriteMs);
 console.table(table);
 process.exit();

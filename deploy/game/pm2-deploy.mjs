@@ -20,8 +20,8 @@
 //
 //   git checkout "$GOOD_TAG" && npm ci && npm run build && node pm2-deploy.mjs game
 //
-// The trial runs your startup code against your real database. In its empty cluster it also gets every claim, and
-// creates singleton rooms again, so a job that must run only once should check the variable QUORATE_TRIAL. With that
+// The trial runs your startup code against your real database. In its empty cluster it gets no claim and no lock
+// from SET NX. A job that is guarded in another way should check the variable QUORATE_TRIAL. With that
 // variable, the npm package ignores the URL, the store and the options of its node. A wrong option therefore shows only
 // when the first process is replaced.
 //

@@ -249,10 +249,10 @@ class Handle {
     Promise.resolve().then(() => process.nextTick(end));
   }
 
-  /** Like `node.durable()`, but goes on waiting while the store is only slow. */
+  /** Like `node.durable()`, but goes on waiting while the store is only slow, and resolves if there is none. */
   awaitSlowUpload() {
     const { native } = this.shared;
-    return this.shared.ask((call) => (native.awaitSlowUpload ? native.awaitSlowUpload(call) : native.durable(call)));
+    return this.shared.ask((call) => native.awaitSlowUpload(call));
   }
 
   /** Returns whether `node.durable()` would wait for the store now. */

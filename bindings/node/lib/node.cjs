@@ -175,9 +175,6 @@ limitArguments(Commands.prototype, {
 });
 
 class Node extends Commands {
-  /** Set for the node with which this package claims its rooms. */
-  claimsInTrial = false;
-
   /** Begins to start a node, or takes that of a presence. Calls wait until it is ready. */
   constructor(options) {
     checkCount("a Node", arguments, 1);
@@ -356,8 +353,7 @@ class Node extends Commands {
 
   /** Claims a name; gives null if it has an owner. In a trial it always does, because the real fleet may have one. */
   async claim(name, options) {
-    if (process.env.QUORATE_TRIAL && !this.claimsInTrial) return null;
-    return claim(this.handle.shared, name, optionsOf("claim", options, "keepMs").keepMs);
+    return claim(this.handle.shared, name, optionsOf("claim", options, "keepMs").keepMs, this.handle.isInternal);
   }
 
   /** Tells where a name lives; null if it has no owner. */

@@ -25,10 +25,16 @@ async function beside(t) {
   return [node, members[1], (await members[1].call("node.status")).node.id];
 }
 
-test("without a store, durable calls need no upload", async (t) => {
+test("on one machine without a store, only the durable calls fail", async (t) => {
   const node = await alone(t);
   const claim = await node.claim("n");
-  await Promise.all([claim.save("a"), claim.save("b", { durable: true }), claim.save("c"), node.durable()]);
+  const fails = (call) => assert.rejects(call, { code: "NOTSTORED" });
+  await Promise.all([
+    claim.save("a"),
+    fails(claim.save("b", { durable: true })),
+    claim.save("c"),
+    fails(node.durable()),
+  ]);
   assert.deepEqual([`${await node.saved("n")}`, node.handle.needsUpload()], ["c", false]);
 });
 

@@ -63,7 +63,7 @@ if (process.env.QUICK_TESTS !== "1")
     await until("the room has the gold", async () => (await successor.call("read", id)).room, WAIT_MS);
   });
 
-test("while the store is down, a save waits, and strict calls fail", OPTIONS, async (t) => {
+test("while the store is down, a save waits, writes fail, and matchmaking goes on", OPTIONS, async (t) => {
   const store = place();
   const away = join(place(), "away");
   const [member] = await container(t, store, ["always"]);
@@ -71,7 +71,16 @@ test("while the store is down, a save waits, and strict calls fail", OPTIONS, as
   renameSync(store, away);
   let isSaved = false;
   const saving = member.call("room", 1).then(() => (isSaved = true));
-  for (const way of WAYS) await assert.rejects(member.call(way, 2, { strict: true }), { code: "NOTSTORED" });
+  // A write that waits for the store holds up neither a later read nor matchmaking.
+  let isWritten = false;
+  const written = assert.rejects(member.call("key", 1), { code: "UNKNOWN" }).then(() => (isWritten = true));
+  await member.call("matchmake");
+  assert.equal(isWritten, false);
+  await assert.rejects(member.call("room", 2, { strict: true }), { code: "NOTSTORED" });
+  await written;
+  for (const way of ["claim", "key"]) await assert.rejects(member.call(way, 2), { code: "MISCONF" });
+  await assert.rejects(member.call("durable"), { code: "NOTSTORED" });
+  await member.call("matchmake");
   await member.call("saveWithoutCatch");
   await until(
     "the failure is reported",

@@ -101,8 +101,8 @@ test("claims work within the process", async () => {
     const node = new (await import("quorate")).Node();
     const first = await node.claim("room:a");
     const seen = [await node.claim("room:a"), (await node.owner("room:a")).epoch === first.epoch];
-    await first.save("early", { durable: true });
-    await node.durable();
+    for (const call of [() => first.save("early", { durable: true }), () => node.durable()])
+      if ((await call().catch(({ code }) => code)) !== "NOTSTORED") throw new Error("one machine is not durable");
     await first.release("kept");
     const second = await node.claim(await new Promise((resolve) => node.vacant("room:", resolve)));
     seen.push(String(second.saved), second.epoch > first.epoch, first.lost.aborted, await first.save("late").catch(({ code }) => code));

@@ -189,8 +189,9 @@ function copy(state) {
  * @param {any} shared
  * @param {Data} name
  * @param {number | undefined} keepMs
+ * @param {boolean} isInternal whether it is a room's, which a trial gets too, and whose saves do not wait for the store
  */
-async function claim(shared, name, keepMs) {
+async function claim(shared, name, keepMs, isInternal) {
   data("a name", name);
   if (keepMs !== undefined && !(Number.isSafeInteger(keepMs) && keepMs >= 0))
     throw new RangeError(`keepMs is a whole number from 0, not ${keepMs}`);
@@ -199,7 +200,7 @@ async function claim(shared, name, keepMs) {
   const made = new Claim(shared, number, name);
   let granted;
   try {
-    granted = await ask(shared, "claim", name, keepMs, number);
+    granted = await ask(shared, "claim", name, keepMs, number, isInternal);
   } finally {
     if (!granted) shared.responders.delete(number);
   }

@@ -143,7 +143,8 @@ class Fleet {
     /** False on platforms without the native addon, where the node cannot reach other processes. */
     this.hasCluster = "connect" in presence.handle.shared.native;
     /** @type {import("../../index.js").Node} */
-    this.node = /** @type {any} */ (Object.assign(new Node(presence), { claimsInTrial: true }));
+    this.node = /** @type {any} */ (new Node(presence));
+    /** @type {any} */ (this.node).handle.isInternal = true;
     this.aside = Aside.of(presence.handle.shared);
     const servers = ServerReport.of(presence.handle.shared);
     presence.handle.shared.starting?.manage();

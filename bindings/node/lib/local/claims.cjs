@@ -10,6 +10,12 @@ const LOCAL = "local";
 /** @typedef {string | Uint8Array} Data */
 /** @typedef {{ name: string, saved: Buffer | null, epoch?: number, keepMs: number, timer?: NodeJS.Timeout }} Entry */
 
+function refuseDurability() {
+  throw Object.assign(new Error("NOTSTORED the writes are in effect, but only this process has them"), {
+    code: "NOTSTORED",
+  });
+}
+
 /** @param {Data} name */
 const keyOf = (name) => Buffer.from(name).toString();
 
@@ -44,7 +50,8 @@ class Claims {
     const entry = this.#owned.get(number);
     if (!entry) return false;
     if (state !== undefined) entry.saved = Buffer.from(state);
-    if (verb === "save" || verb === "save-durable") return true;
+    if (verb === "save-durable") refuseDurability();
+    if (verb === "save") return true;
     this.#owned.delete(number);
     this.tell(number);
     entry.epoch = undefined;
@@ -77,3 +84,4 @@ class Claims {
 
 exports.Claims = Claims;
 exports.LOCAL = LOCAL;
+exports.refuseDurability = refuseDurability;

@@ -4,7 +4,7 @@
 // other processes is passed over.
 "use strict";
 
-const { Claims } = require("./claims.cjs");
+const { Claims, refuseDurability } = require("./claims.cjs");
 const { Keyspace, OK, refused } = require("./keyspace.cjs");
 const { CALLS } = require("./rooms.cjs");
 const { warn } = require("../warnings.cjs");
@@ -89,8 +89,12 @@ function localNode(missing) {
       this.items.push(kind, to, value);
     }
 
-    /** There is no store to wait for. */
     durable(call) {
+      this.answer(call, refuseDurability);
+    }
+
+    /** There is no store to wait for. */
+    awaitSlowUpload(call) {
       this.put(ANSWER, call, null);
     }
 

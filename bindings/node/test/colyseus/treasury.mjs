@@ -31,8 +31,14 @@ const calls = {
   },
   room: (gold, options) => save(Object.assign(room, { gold }), options),
   saveWithoutCatch: () => void save(room, { strict: true }),
-  claim: (gold) => claim.save(String(gold), { durable: true }),
-  key: (gold) => node.set(room.roomId, gold).then(() => node.durable()),
+  claim: (gold) => claim.save(String(gold)),
+  key: (gold) => presence.set(room.roomId, gold),
+  durable: () => node.durable(),
+  matchmake: () =>
+    matchMaker
+      .create("treasury", {})
+      .then(() => matchMaker.joinOrCreate("treasury", {}))
+      .then(() => {}),
   read: async (id) => ({
     room: matchMaker.getLocalRoomById(id)?.gold,
     claim: Number(await node.saved(id)),

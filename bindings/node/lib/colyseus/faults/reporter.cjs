@@ -3,6 +3,7 @@
 // Invariant: only the owner of a room's claim reports it. Reports take effect in the order of their calls.
 "use strict";
 
+const { INTERNAL } = require("../../handle.cjs");
 const { writeSync } = require("node:fs");
 const addon = require("../../native.cjs");
 const { PREFIX } = require("../save/format.cjs");
@@ -61,7 +62,7 @@ class Reporter {
   transaction(commands) {
     const encode = (/** @type {unknown} */ word) => (Buffer.isBuffer(word) ? word : String(word));
     const encoded = commands.map((words) => words.map(encode));
-    return this.#ask(this.#queue, "transaction", encoded, 0);
+    return this.#ask(this.#queue, "transaction", encoded, INTERNAL);
   }
 
   /** Resolves when the writes of `work` would survive this machine, or have failed. @param {string} roomId @param {() => Promise<void>} work */
