@@ -57,7 +57,11 @@ fn failure(error: impl ToString) -> Failure {
 }
 
 async fn start_node(folder: &Path) -> Outcome<Node> {
-    Node::builder().cluster(KIND).folder(folder.join("meeting")).start().await.map_err(failure)
+    let mut config = quorate::Config::default();
+    // The last release can join only a cluster of its level.
+    config.cluster.feature_level_max = Some(quorate::command::Level::V0_5.number());
+    let builder = Node::builder().config(config).cluster(KIND).folder(folder.join("meeting"));
+    builder.start().await.map_err(failure)
 }
 
 /// Hosts rooms until the scenario tells this process to leave.
