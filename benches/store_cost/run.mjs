@@ -14,6 +14,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Bucket } from "../../cluster-tests/rig/bucket.mjs";
+import { freeUdpPort } from "../../cluster-tests/rig/launch.mjs";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const SECONDS = 12;
@@ -45,7 +46,8 @@ function timeJoins(port, type, afterMs) {
 async function measure(checkout, variables, rewriteMs) {
   const bucket = Object.assign(await Bucket.start("127.0.0.1", 30), { rewriteMs });
   const folder = mkdtempSync(join(tmpdir(), "store-cost-"));
-  const own = { QUORATE_SECRET: randomBytes(32).toString("hex"), QUORATE_RENDEZVOUS: folder, NODE_ENV: "production" };
+  const url = `quorate://${randomBytes(32).toString("hex")}@127.0.0.1:${await freeUdpPort()}`;
+  const own = { QUORATE_URL: url, QUORATE_RENDEZVOUS: folder, NODE_ENV: "production" };
   const env = { PATH: process.env.PATH, ...bucket.env, ...own, ...variables };
   const game = fork(join(import.meta.dirname, "game.mjs"), [checkout], {
     env,

@@ -33,6 +33,7 @@ class Pod:
             f"--{name}={self.ip}:{port + slot}" for name, port in [("listen", 7370), ("resp", 6379), ("http", 7380)]
         ]
         self.url, self.process = f"http://{self.ip}:{7380 + slot}", fleet.spawn(machine, "serve", *flags)
+        self.program = fleet.program
         fleet.pods.append(self)
 
     def call(self, line, timeout=5):
@@ -187,13 +188,14 @@ def kill_and_start(fleet, pods, writes):
         until(lambda: len(counts(calls)) >= writes)
         killed = time.time()
         fleet.end(pods, False)
+    # The pods share a kernel, so by default each write has waited for the store.
+    may_lose = "store_loss" in fleet.options or pods[0].program == RELEASED
     pods = fleet.start(len(pods))
     pause, kept = time.time() - killed, int(pods[0].call("GET counter"))
     first_lost = min([end for value, _, end, _ in counts(calls) if value > kept] + [killed])
     reported = reported_time(pods)
     assert reported <= first_lost, (reported, first_lost)
-    # The pods share a kernel, so by default each write has waited for the store.
-    assert "store_loss" in fleet.options or max(counts(calls))[0] <= kept, "an acknowledged write is lost"
+    assert may_lose or max(counts(calls))[0] <= kept, "an acknowledged write is lost"
     return pause, killed - first_lost, killed - reported
 
 

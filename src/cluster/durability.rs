@@ -97,9 +97,9 @@ impl Consensus {
         self.may_await_store() && self.shared.store.is_in_use() && self.needs_upload()
     }
 
-    /// Returns why the store cannot take a permanent write that would have to wait for it.
-    pub fn store_outage(&self) -> Option<String> {
-        self.shared.store.outage().filter(|_| self.must_await_store())
+    /// Returns `true` if a permanent write would have to wait for a store that is down.
+    pub fn has_store_outage(&self) -> bool {
+        self.shared.store.has_outage() && self.must_await_store()
     }
 
     /// Waits until a permanent write that was submitted in the formation `since` may be acknowledged.

@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use quorate_base::ids::FormationId;
 use quorate_data::command::entry::Binding;
+use quorate_data::command::expire::Expiry;
 use quorate_data::command::{
     self, ClusterCommand, Command, ExpireCommand, HashCommand, KeyCommand, Operation, Request,
     ScriptCommand, SetCommand, SortedSetCommand, made,
@@ -29,6 +30,8 @@ const PREFIXES: [&[u8]; 7] = [
     b"quorate:matched:",
     b"quorate:overtaken:",
 ];
+/// Colyseus lets its counts of joins expire within this time, which is also what a takeover takes.
+const JOIN_COUNT_MS_MAX: i64 = 10_000;
 
 impl Node {
     /// Returns `false` if no reply waits for the store, whatever its request is. This is cheap.
@@ -42,7 +45,10 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn is_permanent(&self, request: &Request, key_prefix: &[u8]) -> bool {
-        is_permanent(request, self.patterns(), key_prefix)
+        let exists = |database, key: &Bytes| {
+            self.consensus().with_state(|it| it.is_permanent(database, key))
+        };
+        is_permanent(request, self.patterns(), key_prefix, &exists)
     }
 
     /// Returns the error with which permanent writes are refused, if the store has failed for long.
@@ -50,11 +56,9 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn store_refusal(&self) -> Option<command::Error> {
-        let why = self.consensus().store_outage()?;
-        let text = format!(
-            "MISCONF only one machine would have this write, because the store fails: {why}. The command had no effect. To accept that risk, set store_loss"
-        );
-        Some(command::Error::Text(text.into()))
+        // The text can reach a player, so it does not name the store.
+        let text = "MISCONF the store is down, and no second machine would have this write; the command had no effect";
+        self.consensus().has_store_outage().then(|| command::Error::text(text))
     }
 
     /// Removes the bound values of this node that refused `requests` would have removed, as after
@@ -92,7 +96,15 @@ impl Node {
     }
 }
 
-fn is_permanent(request: &Request, patterns: &Patterns, key_prefix: &[u8]) -> bool {
+/// Tells whether this node's copy has a key that is not bound.
+type Exists<'a> = &'a dyn Fn(u8, &Bytes) -> bool;
+
+fn is_permanent(
+    request: &Request,
+    patterns: &Patterns,
+    key_prefix: &[u8],
+    exists: Exists<'_>,
+) -> bool {
     let is_transient = |key: &Bytes| {
         let own = key.strip_prefix(key_prefix).unwrap_or(key);
         LISTS.contains(&own) || PREFIXES.iter().any(|it| own.starts_with(it)) || patterns.has(key)
@@ -104,21 +116,34 @@ fn is_permanent(request: &Request, patterns: &Patterns, key_prefix: &[u8]) -> bo
         [
             Operation { command: Command::Hash(HashCommand::Increment { key, .. }), .. },
             Operation {
-                command: Command::Expire(ExpireCommand::Set { key: expiring, .. }), ..
+                command:
+                    Command::Expire(ExpireCommand::Set {
+                        key: expiring,
+                        expiry: Expiry::After(..=JOIN_COUNT_MS_MAX),
+                        ..
+                    }),
+                ..
             },
         ] if key == expiring
             && key.strip_prefix(key_prefix).is_some_and(|it| it.starts_with(b"ch:")) =>
         {
             false
         }
-        operations => operations.iter().any(|it| is_permanent_operation(it, &is_transient)),
+        operations => operations.iter().any(|it| is_permanent_operation(it, &is_transient, exists)),
     }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "any other write is permanent")]
-fn is_permanent_operation(operation: &Operation, is_transient: &dyn Fn(&Bytes) -> bool) -> bool {
+fn is_permanent_operation(
+    operation: &Operation,
+    is_transient: &dyn Fn(&Bytes) -> bool,
+    exists: Exists<'_>,
+) -> bool {
     let are_permanent = |keys: &[Bytes]| keys.is_empty() || !keys.iter().all(is_transient);
     let is_unbound = operation.binding == Binding::None;
+    // A bound handle can remove permanent keys too.
+    let removes_permanent =
+        |key: &Bytes| !is_transient(key) && (is_unbound || exists(operation.database, key));
     match &operation.command {
         command if !command.is_write() => false,
         // A claim decides for itself, because its name does not tell whether it is a room's.
@@ -129,13 +154,11 @@ fn is_permanent_operation(operation: &Operation, is_transient: &dyn Fn(&Bytes) -
         | Command::Cluster(ClusterCommand::Guard { .. }) => false,
         Command::Script(ScriptCommand::Run(run)) => !run.is_read_only && are_permanent(&run.keys),
         Command::Set(SetCommand::Move { .. }) => true,
-        Command::Key(KeyCommand::Delete { keys }) => is_unbound && are_permanent(keys),
+        Command::Key(KeyCommand::Delete { keys }) => keys.iter().any(removes_permanent),
         Command::Expire(ExpireCommand::Set { key, .. })
         | Command::Hash(HashCommand::Delete { key, .. })
         | Command::Set(SetCommand::Remove { key, .. })
-        | Command::SortedSet(SortedSetCommand::Remove { key, .. }) => {
-            is_unbound && !is_transient(key)
-        }
+        | Command::SortedSet(SortedSetCommand::Remove { key, .. }) => removes_permanent(key),
         command => match made::bindable_keys(command) {
             (None, []) => true,
             (key, pairs) => {
@@ -168,6 +191,8 @@ mod tests {
             ("INCR gold", Binding::None, true),
             ("INCR gold", Binding::Node, false),
             ("HDEL players ann", Binding::Node, false),
+            ("DEL gold", Binding::Node, true),
+            ("HINCRBY game:ch:general a 1; EXPIRE game:ch:general 600", Binding::None, true),
             ("RPUSH jobs a", Binding::Node, true),
             ("FLUSHALL", Binding::Node, true),
             ("EVAL return 0", Binding::Node, true),
@@ -182,7 +207,11 @@ mod tests {
             ("HINCRBY game:match:7 a 1; EXPIRE game:match:7 4", Binding::None, true),
         ] {
             let request = request(text, binding);
-            assert_eq!(is_permanent(&request, &patterns, b"game:"), expected, "{text}");
+            assert_eq!(
+                is_permanent(&request, &patterns, b"game:", &|_, key| key == "gold"),
+                expected,
+                "{text}"
+            );
         }
     }
 }

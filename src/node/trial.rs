@@ -24,10 +24,8 @@ fn refusal(operation: &Operation) -> Option<Reply> {
         // The matchmaking driver lists a room in this way.
         Command::Hash(HashCommand::SetIfAbsent { key, .. }) if key.ends_with(b"roomcaches") => None,
         Command::String(StringCommand::Set {
-            condition: Condition::Missing,
-            reply_old: false,
-            ..
-        }) => Some(Reply::Nil),
+            condition: Condition::Missing, reply_old, ..
+        }) => Some(if *reply_old { Reply::Bulk(VARIABLE.into()) } else { Reply::Nil }),
         Command::String(StringCommand::SetNew { .. } | StringCommand::SetManyNew { .. })
         | Command::Hash(HashCommand::SetIfAbsent { .. }) => Some(Reply::Integer(0)),
         _ => None,
@@ -45,7 +43,7 @@ pub(super) fn refuse_locks(request: &Request, reply: &mut Reply) {
         (_, reply) => std::slice::from_mut(reply),
     };
     for (operation, reply) in request.as_slice().iter().zip(replies) {
-        if matches!(reply, Reply::Ok | Reply::Integer(1))
+        if matches!(reply, Reply::Ok | Reply::Nil | Reply::Integer(1))
             && let Some(refusal) = refusal(operation)
         {
             *reply = refusal;

@@ -259,6 +259,7 @@ class ClusterPresence extends Leaderboard {
   hset(key, field, value) {
     const refused = refusal("hset", arguments, 3);
     if (refused) return refused;
+    if (arguments.length === 2 && Object(field) === field && !Array.isArray(field)) return Promise.reject(new TypeError("hset takes one field and its value"));
     // An `await` here would keep the value in memory until the answer comes.
     if (key !== ROOM_COUNTS) return this.handle.command(["HSET", key, field, value]).then(isOfLine15(this) ? Number : Boolean);
     if (!isOwnProcess(this, field)) return writeCount(this.handle, field, value, PATIENT);
@@ -281,7 +282,9 @@ class ClusterPresence extends Leaderboard {
     ];
     // An array among the arguments is spread. Redis runs neither command if one then has a wrong number of them.
     if (commands[0].flat().length !== 4 || commands[1].flat().length < 3) throw new QuorateError("EXECABORT", "EXECABORT Transaction discarded because of previous errors.");
-    const written = this.handle.transaction(commands, PATIENT);
+    // The node knows Colyseus' count by its short life, unless a variable has lengthened that.
+    const isLongCount = expireInSeconds > 10 && String(key).startsWith(JOIN_COUNTS) && isCalledByColyseus();
+    const written = this.handle.transaction(commands, isLongCount ? PATIENT | INTERNAL : PATIENT);
     if (String(key).startsWith(JOIN_COUNTS)) this.handle.shared.admission.track(written);
     // Colyseus would not catch the error. Its next step fails too, and refuses the join.
     const [sum] = await written.catch((error) => (isOutage(error) && String(key).startsWith(JOIN_COUNTS) ? [] : Promise.reject(error)));

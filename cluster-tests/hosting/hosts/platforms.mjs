@@ -12,11 +12,14 @@ import { load } from "js-yaml";
 /** An assumption for DNS that spans machines. It outlasts a restart, so a replacement sees the dead address. */
 const STALE_SECONDS = 5;
 
-/** Returns the code blocks of a recipe as one text. @param {string} heading @param {string} [page] */
-function codeOf(heading, page = "hosts") {
+/** Returns the code blocks of a recipe as one text. @param {string} heading @param {string} [page] @param {string} [language] */
+function codeOf(heading, page = "hosts", language) {
   const text = readFileSync(new URL(`../../../docs/fleet/${page}.md`, import.meta.url), "utf8");
   const recipe = text.split(/^## /m).find((section) => section.startsWith(`${heading}\n`)) ?? assert.fail(heading);
-  return [...recipe.matchAll(/^```\w+\n(.*?)^```/gms)].map(([, code]) => code).join("\n");
+  return [...recipe.matchAll(/^```(\w+)\n(.*?)^```/gms)]
+    .filter(([, own]) => own === (language ?? own))
+    .map(([, , code]) => code)
+    .join("\n");
 }
 
 /** @param {string} code @param {RegExp} pattern */
@@ -173,7 +176,7 @@ function colyseusCloud() {
 
 /** @returns {Platform} */
 function compose() {
-  const { game } = load(codeOf("Docker Compose", "self-hosting")).services;
+  const { game } = load(codeOf("Docker Compose", "self-hosting", "yaml")).services;
   return {
     settings: game.environment,
     command: game.command,

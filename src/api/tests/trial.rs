@@ -11,6 +11,7 @@ async fn every_lock_seems_taken_and_a_default_is_still_set() -> Result<()> {
     let node = variables.scope(Box::pin(Node::start(Config::default()))).await?;
     let db = node.db();
     assert_eq!(db.call::<Option<String>>(("SET", "lock", "a", "NX", "EX", 60)).await?, None);
+    assert!(db.call::<Option<String>>(("SET", "other", "a", "NX", "GET")).await?.is_some());
     assert_eq!(db.call::<i64>(("SETNX", "price", 5)).await?, 0);
     assert_eq!(db.get::<i64>("price").await?, Some(5));
     assert_eq!(db.call::<i64>(("HSETNX", "paid", "monday", 1)).await?, 0);

@@ -149,10 +149,10 @@ impl FleetStore {
             || self.replica.state.is_light() && !self.notes.lock().has_heard_gateway
     }
 
-    /// Returns why uploads fail, if they have done so for longer than a caller waits.
-    pub(crate) fn outage(&self) -> Option<String> {
-        self.notes.lock().failing_since.filter(|it| it.elapsed() >= STORE_TIMEOUT)?;
-        self.failure().filter(|_| self.is_failing())
+    /// Returns `true` if uploads have failed for longer than a caller waits.
+    pub(crate) fn has_outage(&self) -> bool {
+        let since = self.notes.lock().failing_since;
+        since.is_some_and(|it| it.elapsed() >= STORE_TIMEOUT) && self.is_failing()
     }
 
     /// Makes one attempt to secure all that `formation` has committed. A node that cannot tell asks

@@ -14,6 +14,7 @@ function checkFunction(what, value) {
 /** Refuses what would be sent as "[object Object]", or as source code. @param {string} what @param {unknown} value */
 function checkData(what, value) {
   if (typeof value === "string" || value instanceof Uint8Array) return;
+  if (Number.isNaN(value)) throw new TypeError(`${what} is NaN`);
   const isOpaque = kind(value) === "object" && [undefined, Object.prototype.toString].includes(Object(value).toString);
   if (
     isOpaque ||

@@ -45,6 +45,12 @@ impl Keyspace {
         owned.filter(|(_, items)| !items.is_empty()).collect()
     }
 
+    /// Returns `true` if `key` exists, and no part of it is bound.
+    #[must_use]
+    pub fn is_permanent(&self, database: u8, key: &[u8]) -> bool {
+        self.live(database, key).is_some() && self.bound.for_key(database, key).is_none()
+    }
+
     /// Returns the number of bound values of each session that has any. Cost: O(owners).
     #[must_use]
     pub fn bound_counts(&self) -> BTreeMap<SessionId, usize> {

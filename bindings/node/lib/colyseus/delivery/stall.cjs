@@ -16,6 +16,8 @@ const { warn } = require("../../warnings.cjs");
 const SILENCE_MIN_MS = 30_000;
 /** How many times as long as the match's longest time between two inputs the silence must last. */
 const SILENCE_FACTOR = 3;
+/** A longer timeout limits the room's life, and ends no turn for which a player would wait. */
+const TURN_MAX_MS = 600_000;
 
 /** @typedef {{ quietMs: number, gapMs: number, doubted: string[] }} SavedStall */
 
@@ -91,7 +93,9 @@ class Stall {
     const { activity, seats, delivery } = this;
     if (!delivery.output?.isOn || delivery.output.isWaiting || activity.isPaused) return true;
     if (seats.absentPlayers.absent.size > 0 || activity.work().length > 0) return true;
-    return activity.active().some((task) => task.countsTime && task.settings[0] === "setTimeout");
+    return activity
+      .active()
+      .some(({ countsTime, settings }) => countsTime && settings[0] === "setTimeout" && !(settings[1] > TURN_MAX_MS));
   }
 
   /** Call this about once a second. */
