@@ -28,9 +28,8 @@ impl Coerced {
     }
 }
 
-/// The last of any duplicates comes first, so that a lookup finds it.
 fn coerce(entries: &[(String, &str)]) -> Fields {
-    let coerced = entries.iter().rev().filter_map(|(name, json)| {
+    let coerced = entries.iter().filter_map(|(name, json)| {
         let is_array = json.starts_with('[');
         let units = (is_array || json.starts_with('"')).then(|| to_text(json))?;
         (is_array || String::from_utf16(&units).is_err())

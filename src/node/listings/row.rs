@@ -171,7 +171,7 @@ impl fmt::Debug for Row {
 }
 
 fn find<'a>(fields: &'a Fields, name: &str) -> Option<&'a Scalar> {
-    fields.iter().find(|(field, _)| **field == *name).map(|(_, value)| value)
+    fields.iter().rfind(|(field, _)| **field == *name).map(|(_, value)| value)
 }
 
 impl Scalar {
@@ -242,16 +242,9 @@ impl<'de> Visitor<'de> for RowVisitor {
             } else {
                 map.next_value::<JsonScalar>()?.0
             };
-            put(&mut parsed.fields, name, value);
+            parsed.fields.push((name, value));
         }
         Ok(parsed)
-    }
-}
-
-fn put(fields: &mut Fields, name: Box<str>, value: Scalar) {
-    match fields.iter_mut().find(|(field, _)| *field == name) {
-        Some((_, old)) => *old = value,
-        None => fields.push((name, value)),
     }
 }
 
@@ -326,7 +319,7 @@ impl<'de> Visitor<'de> for ScalarVisitor {
         let mut fields = Vec::new();
         if self.wants_fields {
             while let Some((name, JsonScalar(value))) = map.next_entry()? {
-                put(&mut fields, name, value);
+                fields.push((name, value));
             }
         } else {
             while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
@@ -404,6 +397,17 @@ mod tests {
             assert_eq!(row.metadata("title"), Some(&text(read)), "{escaped}");
             assert_eq!(row.json(), json);
         }
+    }
+
+    #[test]
+    fn wide_metadata_is_read_and_its_last_duplicate_wins() {
+        let fields: Vec<_> =
+            (0..200_000).map(|at| format!(r#""k{}":{at}"#, at % 199_999)).collect();
+        let json =
+            format!(r#"{{"roomId":"r","metadata":{{{},"a":[1],"a":[2]}}}}"#, fields.join(","));
+        let row = Row::parse(json).unwrap();
+        assert_eq!(row.metadata("k0"), Some(&Scalar::Number(199_999.0)));
+        assert_eq!(row.compared_metadata("a"), Some(&Scalar::Units([u16::from(b'2')].into())));
     }
 
     #[test]
