@@ -267,6 +267,7 @@ impl Inner {
         Self {
             patterns: Patterns::new(&handles.config.bind),
             is_trial: variables::text(super::trial::VARIABLE).is_some(),
+            room_draws: 0.into(),
             caching: Caching::new(&handles, &counts),
             idle_times: Arc::new(IdleTimeService::new(&handles, &copy, &streams)),
             dumps: Dumps::new(dump_path, clock),

@@ -12,8 +12,13 @@
 //! processes that use the Redis port or an earlier release. It only avoids needless rooms: a caller
 //! that has waited for too long goes on as if it held the lock, as in Colyseus.
 //!
+//! A crowd would try the same room, and move on to the next together. So a player whom several rooms
+//! have refused gets one of the next few that are equally good. Their number grows with each refusal.
+//!
 //! Invariant: a miss is linearizable.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +37,8 @@ use crate::node::listings::{Row, Search, Table};
 const HELD: Bytes = Bytes::from_static(b"1");
 /// The room counts of a larger fleet are not sent along, because its processes read only a sample.
 const PROCESSES_MAX: i64 = 100;
+/// Each refusal after the first multiplies the number of rooms among which one is drawn by this.
+const SPREAD_FACTOR: usize = 4;
 
 /// The lock under which the rooms of one filter are created: a field of a hash.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -216,7 +223,7 @@ impl MatchRoom {
 
     /// Searches this node's copy as it is.
     async fn find_local(&self, node: &Node) -> Option<Row> {
-        self.choose(node.0.rooms.search_local(&self.table, &self.widened()).await?)
+        self.choose(node, &node.0.rooms.search_local(&self.table, &self.widened()).await?)
     }
 
     async fn find(
@@ -232,16 +239,27 @@ impl MatchRoom {
         } else {
             node.0.rooms.search_stored(&self.table, &search, freshness, deadline).await?
         };
-        Ok(rows.map(|Rows(rows)| self.choose(rows)))
+        Ok(rows.map(|Rows(rows)| self.choose(node, &rows)))
     }
 
-    /// Returns a search whose result has the first room that has not refused the player.
+    /// Returns a search whose result has the best rooms that have not refused the player.
     fn widened(&self) -> Search {
         self.search.clone().first_only(self.refused.is_empty())
     }
 
-    fn choose(&self, rows: Vec<Row>) -> Option<Row> {
-        rows.into_iter().find(|row| self.refused.iter().all(|id| id != row.room_id()))
+    fn choose(&self, node: &Node, rows: &[Row]) -> Option<Row> {
+        let mut open = rows.iter().filter(|row| self.refused.iter().all(|id| id != row.room_id()));
+        let best = open.next()?;
+        let refusals = u32::try_from(self.refused.len()).unwrap_or(u32::MAX);
+        if refusals < 2 {
+            return Some(best.clone());
+        }
+        let width = SPREAD_FACTOR.saturating_pow(refusals - 1);
+        let equals = open.take(width - 1).take_while(|row| self.search.ranks_equally(best, row));
+        let choices: Vec<_> = std::iter::once(best).chain(equals).collect();
+        let draw = (node.id(), node.0.room_draws.fetch_add(1, Ordering::Relaxed));
+        let draw = BuildHasherDefault::<DefaultHasher>::new().hash_one(draw) % choices.len() as u64;
+        choices.get(usize::try_from(draw).ok()?).copied().cloned()
     }
 }
 

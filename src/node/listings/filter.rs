@@ -129,6 +129,13 @@ impl Search {
         Self { is_first_only, ..self }
     }
 
+    /// Returns `true` if the sort order prefers neither row.
+    pub(crate) fn ranks_equally(&self, one: &Row, other: &Row) -> bool {
+        self.order.iter().all(|(field, _)| {
+            sorts_after(value_of(one, field), value_of(other, field), true).is_none()
+        })
+    }
+
     /// Returns a search for the rows of a process. It also finds rows that name the process only in
     /// their metadata.
     pub(crate) fn of_process(process_id: &str) -> Self {

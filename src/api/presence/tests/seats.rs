@@ -1,11 +1,13 @@
 //! The search of a join, and the lock under which its room is created.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::{join_all, select_all};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::*;
-use crate::api::presence::driver::{Accuracy, Conditions, CreationLock, Found, Sort};
+use crate::api::presence::driver::{Accuracy, Conditions, CreationLock, Found, Order, Sort};
 
 const LOCK_TTL: Duration = Duration::from_secs(1);
 
@@ -92,4 +94,34 @@ async fn a_copy_that_is_behind_never_shows_that_there_is_no_room() {
         let (found, ()) = tokio::join!(seek(reader, refused, lock), heal);
         assert_eq!(found.row.unwrap().room_id(), id);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_spreads_over_the_rooms_that_are_equally_good() {
+    const PLAYERS: usize = 200;
+    let [node, _other] = fleet(&MemoryNetwork::new(1)).await;
+    let driver = ClusterDriver::new(node);
+    let rows = (0..2 * PLAYERS).map(|id| {
+        let row = json!({"roomId": id.to_string(), "name": "a", "processId": "p", "rank": id % 2});
+        Row::parse(row.to_string()).unwrap()
+    });
+    join_all(rows.map(async |row| driver.persist(&row).await.unwrap())).await;
+    let sort = Sort::none().by("rank", Order::Ascending);
+    // Each room has one seat, and no listing shows that it is taken.
+    let (mut taken, mut tries) = (BTreeSet::new(), 0);
+    for _ in 0..PLAYERS {
+        let mut refused = Vec::new();
+        loop {
+            let found =
+                driver.seek((&conditions(), &sort), refused.clone(), Accuracy::Local, None).await;
+            let id = found.unwrap().unwrap().row.unwrap().room_id().to_owned();
+            assert_eq!(id.parse::<usize>().unwrap() % 2, 0, "a better room has a seat");
+            tries += 1;
+            if taken.insert(id.clone()) {
+                break;
+            }
+            refused.push(id);
+        }
+    }
+    assert!(tries < 20 * PLAYERS, "{tries} tries");
 }
