@@ -58,6 +58,12 @@ impl CreationLock {
         Operation::new(self.database, command.into())
     }
 
+    /// Returns how long a caller waits. That is longer than the lock lasts, so that only one process
+    /// takes over from a dead holder.
+    pub(crate) fn patience(&self) -> Duration {
+        Duration::from_millis(self.ttl_ms.into()) * 3 / 2
+    }
+
     fn read(&self) -> Operation {
         let (key, field) = (self.key.clone().into(), self.field.clone().into());
         self.operation(HashCommand::Get { key, field })
@@ -118,7 +124,8 @@ pub(crate) struct MatchRoom {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct MatchResult {
     pub(crate) rows: Rows,
-    /// Whether the caller must release the lock.
+    /// Whether the caller must release the lock. If it has asked for the lock, and gets neither that
+    /// nor a room, its deadline was too short for the wait.
     pub(crate) holds_lock: bool,
     /// The fields and values of the room counts, if the caller is to create a room.
     pub(crate) counts: Option<Vec<Bytes>>,
@@ -143,16 +150,18 @@ impl Query for MatchRoom {
             let row = self.find(node, Freshness::Confirmed, deadline).await?;
             return Ok(row.map(MatchResult::unlocked));
         };
+        let is_cut_short = lock.patience() > (deadline - Instant::now()) / 2;
         let freshness = match self.find_or_lock(node, lock, deadline).await? {
             Ok(row) => return Ok(Ok(MatchResult::unlocked(Some(row)))),
             Err(freshness) => freshness,
         };
+        let holds_lock = !is_cut_short || matches!(freshness, Freshness::AfterWrite);
         let row = match self.find(node, freshness, deadline).await? {
             Ok(row) => row,
             Err(error) => return Ok(Err(error)),
         };
         let counts = if row.is_none() { read_counts(&node.0.copy, lock).await } else { None };
-        Ok(Ok(MatchResult { rows: Rows(Vec::from_iter(row)), holds_lock: true, counts }))
+        Ok(Ok(MatchResult { rows: Rows(Vec::from_iter(row)), holds_lock, counts }))
     }
 }
 
@@ -190,9 +199,7 @@ impl MatchRoom {
         lock: &CreationLock,
         deadline: Instant,
     ) -> Result<Result<Row, Freshness>, Error> {
-        // Longer than the lock lasts, so that only one process takes over from a dead holder.
-        let wait = Duration::from_millis(lock.ttl_ms.into()) * 3 / 2;
-        let give_up = Instant::now() + wait.min((deadline - Instant::now()) / 2);
+        let give_up = Instant::now() + lock.patience().min((deadline - Instant::now()) / 2);
         let mut applied = node.consensus().watch_applied();
         while Instant::now() < give_up {
             applied.mark_unchanged();

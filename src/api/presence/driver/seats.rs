@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_data::command::Reply;
+use tokio::time::Instant;
 
 use super::cluster::{ClusterDriver, Retry};
 use super::{Conditions, Error, ROOMS_KEY, Row, Sort};
@@ -44,11 +45,18 @@ impl ClusterDriver {
         let search = Search::first(conditions, sort);
         let query = MatchRoom { table: self.table.clone(), search, refused, accuracy, lock };
         let seek = |deadline| query.execute(&self.node, deadline);
-        Ok(self.attempt(budget, Retry::Allowed, seek).await?.map(|mut it| Found {
-            row: it.rows.0.pop(),
-            holds_lock: it.holds_lock,
-            counts: it.counts,
-        }))
+        let give_up = query.lock.as_ref().map(|lock| Instant::now() + lock.patience());
+        while let Some(mut found) = self.attempt(budget, Retry::Allowed, seek).await? {
+            let row = found.rows.0.pop();
+            // A lock can last longer than one request may.
+            let awaits_lock = row.is_none() && !found.holds_lock && give_up.is_some();
+            if !awaits_lock || give_up <= Some(Instant::now()) {
+                let holds_lock = found.holds_lock || awaits_lock;
+                return Ok(Some(Found { row, holds_lock, counts: found.counts }));
+            }
+            *budget = self.new_budget();
+        }
+        Ok(None)
     }
 
     /// Like [`Self::seek`] for [`Accuracy::Local`], but never waits. `None` says nothing about the

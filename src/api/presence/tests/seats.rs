@@ -12,7 +12,11 @@ use crate::api::presence::driver::{Accuracy, Conditions, CreationLock, Found, Or
 const LOCK_TTL: Duration = Duration::from_secs(1);
 
 fn lock() -> CreationLock {
-    let ttl = LOCK_TTL.as_millis();
+    lock_for(LOCK_TTL)
+}
+
+fn lock_for(ttl: Duration) -> CreationLock {
+    let ttl = ttl.as_millis();
     let lock =
         json!({"database": 0, "key": "ch:a", "field": "", "ttlMs": ttl, "countsKey": "counts"});
     serde_json::from_value(lock).unwrap()
@@ -124,4 +128,19 @@ async fn a_crowd_spreads_over_the_rooms_that_are_equally_good() {
         }
     }
     assert!(tries < 20 * PLAYERS, "{tries} tries");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seeker_waits_for_a_lock_that_outlasts_a_request() {
+    let drivers = fleet::<3>(&MemoryNetwork::new(1)).await.map(ClusterDriver::new);
+    let lock = lock_for(Duration::from_secs(45));
+    assert!(seek(&drivers[0], &[], Some(lock.clone())).await.holds_lock);
+    let create = async {
+        sleep(Duration::from_secs(32)).await;
+        drivers[0].persist(&room("world")).await.unwrap();
+    };
+    let search = (&conditions(), &Sort::none());
+    let waiting = drivers[1].seek(search, Vec::new(), Accuracy::Local, Some(lock));
+    let found = tokio::join!(waiting, create).0.unwrap().unwrap();
+    assert_eq!((found.holds_lock, found.row), (false, Some(room("world"))));
 }
