@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -240,13 +241,17 @@ impl ClusterDriver {
     async fn store(&self, row: &Row, may_defer: bool) -> Result<bool, Error> {
         let budget = &mut self.new_budget();
         let guard = self.order.begin(row.room_id());
-        budget.charge(guard.wait_for_earlier()).await;
-        let may_defer = may_defer && self.table.is_default();
-        if may_defer && self.node.counts().defer_count(row) || self.set(budget, row).await? {
-            Ok(true)
-        } else {
-            self.persist_foreign(budget, row).await
-        }
+        let merged = match budget.charge(guard.merge(row, may_defer)).await {
+            ControlFlow::Continue(merged) => merged,
+            ControlFlow::Break(is_stored) => return Ok(is_stored),
+        };
+        let row = &merged.row;
+        let may_defer = merged.may_defer && self.table.is_default();
+        let is_stored = may_defer && self.node.counts().defer_count(row)
+            || self.set(budget, row).await?
+            || self.persist_foreign(budget, row).await?;
+        guard.share(&merged, is_stored);
+        Ok(is_stored)
     }
 
     fn key(&self) -> Bytes {

@@ -144,3 +144,21 @@ async fn a_seeker_waits_for_a_lock_that_outlasts_a_request() {
     let found = tokio::join!(waiting, create).0.unwrap().unwrap();
     assert_eq!((found.holds_lock, found.row), (false, Some(room("world"))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiting_writes_of_a_listing_share_one_and_keep_their_order() {
+    let [node, _other] = fleet(&MemoryNetwork::new(1)).await;
+    let driver = ClusterDriver::new(node.clone());
+    let listing = |turn: usize| {
+        let row = json!({"roomId": "hub", "name": "a", "processId": "p", "turn": turn});
+        Row::parse(row.to_string()).unwrap()
+    };
+    let persist = |turns: std::ops::Range<usize>| {
+        join_all(turns.map(async |turn| assert!(driver.persist(&listing(turn)).await.unwrap())))
+    };
+    let before = node.consensus().applied_index();
+    let (_, was_listed, _) =
+        tokio::join!(biased; persist(0..20), driver.remove("hub"), persist(20..25));
+    assert!(was_listed.unwrap() && node.consensus().applied_index() - before < 10);
+    assert_eq!(driver.query(&conditions(), &Sort::none()).await.unwrap(), [listing(24)]);
+}
