@@ -100,6 +100,15 @@ export interface Sortable {
  * - If only one room has those values, and it is movable, they wait up to 45 s, until the process answers or the room
  *   is restored elsewhere.
  *
+ * The same holds while the network is cut between the player's process and the room's. In a game without movable rooms,
+ * a reservation that arrives after Colyseus has given it up takes no seat.
+ *
+ * ## Changes that are not awaited
+ *
+ * A reply of `remoteRoomCall`, such a call itself, and a published message leave after the process' earlier changes of
+ * listings, such as `unlock()` and `setMetadata()`. They wait at most 750 ms for a change, so that they also flow in an
+ * outage. Messages to players do not wait.
+ *
  * ## Where a new room runs
  *
  * Colyseus gives a new room to the process with the fewest rooms. In `joinOrCreate`, the player's own process wins a

@@ -5,6 +5,7 @@
 
 const { checkCommand, checkMessage } = require("./client/arguments.cjs");
 const { Bookkeeping } = require("./client/bookkeeping.cjs");
+const { ListingOrder } = require("./client/listing-order.cjs");
 const { Namespace } = require("./namespace.cjs");
 
 /** How a command is to be done: the bits of `Manner` in `src/call.rs`. */
@@ -42,6 +43,7 @@ class Handle {
     this.namespace = namespace;
     /** Whether commands and messages are checked. A presence takes whatever Redis clients take. */
     this.isStrict = false;
+    this.listingOrder = ListingOrder.of(shared);
     this.number = shared.next();
     this.hasBuffers = hasBuffers;
     this.connect();
@@ -91,6 +93,7 @@ class Handle {
 
   /** Resolves when all calls of this handle before it have ended. */
   async flush() {
+    if (this.listingOrder.isHolding) await this.listingOrder.run(false, () => {});
     const lanes = [this.lane, this.driverLane].filter(Boolean);
     await Promise.all(lanes.map((lane) => this.shared.ask((call) => lane.flush(call))));
   }
@@ -152,6 +155,11 @@ class Handle {
     });
   }
 
+  /** Publishes a message of Colyseus or its game after the earlier ones, and if need be after the earlier changes of listings. */
+  publishInOrder(channel, payload, followsListings) {
+    return this.listingOrder.run(followsListings, () => this.publish(channel, payload));
+  }
+
   subscribe(name, isPattern = false) {
     return this.#countSubscription(this.shared.ask((call) => this.lane.subscribe(call, word(name), isPattern)));
   }
@@ -196,6 +204,7 @@ class Handle {
     const written = this.drive(name, ...words);
     const end = () => this.#driverWrites--;
     this.#driverWrites++;
+    this.listingOrder.noteWrite(written);
     written.then(end, end);
     return written;
   }

@@ -192,7 +192,7 @@ class ClusterPresence extends Leaderboard {
     if (isJoinStep(data) && this.subscriptions.listenerCount(`ipc:${data[1]}`) > 0) this.handle.shared.admission.begin(`ipc:${data[1]}`, data[0] === undefined);
     checkReply(topic, data);
     if (this.calls.takePublication(topic, data)) return undefined;
-    return this.handle.publish(topic, JSON.stringify(data === undefined ? false : data)).then(() => {});
+    return this.handle.publishInOrder(topic, JSON.stringify(data === undefined ? false : data), this.calls.followsListings(topic, data)).then(() => {});
   }
 
   async exists(key) {

@@ -1,25 +1,41 @@
-// Sends Colyseus' calls to rooms and processes over a link, as one frame each way.
+// Sends Colyseus' reservations of seats, and its calls to processes, over a link, as one frame each way.
 //
 // Colyseus subscribes to a new topic for each reply, and publishes the call. If the process of the target is known and
 // has a link, neither reaches the node. All other calls are published as usual.
 //
+// A room's process is known only right after a search has named it. Later, another process may have a room with that id,
+// and the former one may be unable to say so. That is why the game's own calls to rooms are always published.
+//
 // If a link closes, its unanswered calls are *repeated* as published messages. The node then fails them at once if the
 // process is dead. A process that is alive recognizes a repeat by its link and number, and publishes the reply.
 //
-// A frame could overtake a published message, or be overtaken by one. So the game's own calls use links only between
-// processes that publish nothing else, and a process closes the links with such calls before it publishes. The steps of
-// joins need no order with messages.
+// A frame could overtake a published message, or be overtaken by one. So the game's calls to processes, as in
+// `createRoom`, use links only between processes that publish nothing else, and a process closes the links with such
+// calls before it publishes. The steps of joins need no order with messages.
+//
+// A cut or a blocked process can delay a call until Colyseus has given it up. Its seat or its room would be for nobody.
+// So such calls carry the time of their start, and a late one runs only if its caller still listens for the reply.
+// Clocks that differ thus cost a round trip, and never a call.
 //
 // Links (`links.cjs`) spare a call the subscription for its reply, and the detour through the gateways of light nodes.
 // The price is a byte stream for each pair of processes, so a fleet of more than 32 nodes has none. Other subscribers
-// of a room's channel also miss these calls.
+// of a room's channel also miss its reservations.
 //
 // Invariants: a call runs at most once. A frame leaves after the earlier writes and subscriptions of its presence.
 "use strict";
 
 const { nextTick } = require("node:process");
-const { setTimeout } = require("node:timers");
-const { NO_ANSWER, isCall, isReplyListener, replyTopicOf, reservationIdOf } = require("../internals/colyseus/ipc.cjs");
+const { setImmediate, setTimeout } = require("node:timers");
+const {
+  NO_ANSWER,
+  callTimeoutMs,
+  isCall,
+  isHealthCheck,
+  isReplyListener,
+  replyTopicOf,
+  reservationIdOf,
+  takesPlace,
+} = require("../internals/colyseus/ipc.cjs");
 const { FRAME_MAX, Links } = require("./links.cjs");
 
 /** The kinds of frames. */
@@ -32,9 +48,19 @@ const KEEP_CLOSED_MS = 60_000;
 const DONE_CHARACTERS_MAX = 16 * 1024;
 /** A link closes if the other end lets more calls than this pile up. */
 const INCOMING_MAX = 131_072;
-const OWNERS_MAX = 4_096;
+/** The most calls of Colyseus that are remembered until their reply is published. */
+const OWN_REPLIES_MAX = 65_536;
+/** The time of a call's start ends its request id. Nodes recognize a call only if it has no further element. */
+const SENT_AT = /@(\d+)$/;
 /** Colyseus' own messages, which need no order with calls. */
 const UNORDERED_TOPICS = /^(ipc:|concurrent:|\$lobby$|colyseus:nodes:discovery$)/;
+
+/** Returns whether Colyseus makes a call for its matchmaking, which awaits the listings that it needs. @param {unknown} data */
+const isOwnCall = (data) => takesPlace(data) || isHealthCheck(data);
+
+/** Returns whether the clocks say that a call has been given up. @param {any} data */
+const seemsLate = (data, clockOffsetMs = 0) =>
+  takesPlace(data) && Date.now() - clockOffsetMs - Number(SENT_AT.exec(data[1])?.[1]) > callTimeoutMs();
 
 /** @typedef {import("./links.cjs").Link} Link */
 /**
@@ -60,7 +86,8 @@ const UNORDERED_TOPICS = /^(ipc:|concurrent:|\$lobby$|colyseus:nodes:discovery$)
  * A call of this process. `text` is the call as JSON, and `route` is set while it awaits an answer from a link.
  *
  * @typedef {object} Outgoing
- * @property {string} replyTopic
+ * @property {string} replyTopic the topic on which Colyseus listens
+ * @property {string} [stamp] what is appended to the request id, and so to the reply's topic
  * @property {boolean} [isSubscribed]
  * @property {boolean} [isOrdered]
  * @property {Step} [step]
@@ -102,8 +129,10 @@ class Calls {
   #outgoing = new Map();
   /** The calls that run here, by reply topic. @type {Map<string, Incoming>} */
   #running = new Map();
-  /** The process ids of rooms that were found lately, by topic. @type {Map<string, string>} */
+  /** The process ids of rooms that were found in this turn of the event loop, by topic. @type {Map<string, string>} */
   #owners = new Map();
+  /** The reply topics of Colyseus' own published calls that run here. @type {Set<string>} */
+  #ownReplies = new Set();
   /** The game's calls that were published, and have no reply yet. @type {Set<Outgoing>} */
   #published = new Set();
   /** The game's calls that are on open links. @type {Set<Outgoing>} */
@@ -162,13 +191,11 @@ class Calls {
     subscribed.then(end, end);
   }
 
-  /** Notes which process has a room. @param {{ roomId?: unknown, processId?: unknown }} row */
+  /** Notes which process has a room, for a reservation that follows at once. @param {{ roomId?: unknown, processId?: unknown }} row */
   noteOwner({ roomId, processId }) {
     if (!this.#links || typeof processId !== "string") return;
-    const topic = `$${roomId}`;
-    this.#owners.delete(topic);
-    this.#owners.set(topic, processId);
-    if (this.#owners.size > OWNERS_MAX) this.#owners.delete(String(this.#owners.keys().next().value));
+    if (this.#owners.size === 0) setImmediate(() => this.#owners.clear());
+    this.#owners.set(`$${roomId}`, processId);
   }
 
   /** Returns whether a process would check a seat against the search that has found its room. @param {string} processId */
@@ -190,7 +217,9 @@ class Calls {
     this.#outgoing.delete(topic);
     this.#published.delete(call);
     this.#endRoute(call, 0);
-    return !call.isSubscribed;
+    if (!call.isSubscribed || !call.stamp) return !call.isSubscribed;
+    this.#presence.handle.unsubscribe(topic + call.stamp).catch(() => {});
+    return true;
   }
 
   /** Returns true if a message is a call or a reply that must not be published. @param {string} topic @param {any} data */
@@ -208,15 +237,42 @@ class Calls {
     return false;
   }
 
+  /** Returns whether a message that is being published must follow earlier changes of listings. @param {string} topic @param {unknown} data */
+  followsListings(topic, data) {
+    if (String(topic).startsWith("ipc:")) return !this.#ownReplies.delete(topic);
+    return !UNORDERED_TOPICS.test(topic) && !isOwnCall(data);
+  }
+
   /** Returns true if a published message was meant for this class. @param {string} topic @param {any} data */
   takeMessage(topic, data) {
     if (!Array.isArray(data)) return false;
     if (data[0] === REPEAT && topic.startsWith("p:")) return (this.#serveRepeat(data), true);
-    const call = this.#outgoing.get(topic);
+    if (isOwnCall(data) && /^(\$|p:)/.test(topic)) return this.#takeOwnCall(topic, data);
+    const call = this.#outgoing.get(topic.replace(SENT_AT, ""));
     if (data[0] === REPEAT_ANSWER) return (call?.route && this.#settle(call, data[1] ?? {}), true);
-    if (!call?.step || call.route) return false;
-    this.#settle(call, { reply: data });
+    if (!call?.stamp) return false;
+    if (call.step && !call.route) this.#settle(call, { reply: data });
+    else this.#deliver(call.replyTopic, data);
     return true;
+  }
+
+  /** Notes a published call of Colyseus. Returns true if it must not run yet. @param {string} topic @param {any[]} data */
+  #takeOwnCall(topic, data) {
+    if (this.#ownReplies.size >= OWN_REPLIES_MAX) this.#ownReplies.clear();
+    this.#ownReplies.add(replyTopicOf(data));
+    if (!seemsLate(data)) return false;
+    const drop = () => this.#ownReplies.delete(replyTopicOf(data));
+    this.#isAwaited(data).then((is) => (is ? this.#deliver(topic, data) : drop()));
+    return true;
+  }
+
+  /** Resolves to whether the caller of a published call still listens for the reply. @param {any[]} call @returns {Promise<boolean>} */
+  #isAwaited(call) {
+    const pattern = replyTopicOf(call).replace(/[*?[\]\\]/g, "\\$&");
+    return this.#presence.handle.channels(pattern).then(
+      (/** @type {string[]} */ found) => found.length > 0,
+      () => true,
+    );
   }
 
   /** Whether frames could pass messages of this process. */
@@ -224,19 +280,25 @@ class Calls {
     return this.#hasPublished || this.#published.size > 0;
   }
 
-  /** Sends a call over a link. Returns false if it must be published. @param {Outgoing} call @param {string} topic @param {any[]} data */
+  /** Sends a call. Returns false if it must be published as it is. @param {Outgoing} call @param {string} topic @param {any[]} data */
   #send(call, topic, data) {
-    const message = JSON.stringify(data);
+    if (takesPlace(data)) call.stamp ??= `@${Date.now()}`;
+    const message = JSON.stringify(call.stamp ? data.with(1, data[1] + call.stamp) : data);
     const step = (call.step ??= this.joins?.stepOf(topic, data));
     call.isOrdered = !step && reservationIdOf(data) === undefined;
-    const processId = String(topic).startsWith("p:") ? topic.slice(2) : this.#owners.get(topic);
+    const processId = String(topic).startsWith("p:")
+      ? topic.slice(2)
+      : call.isOrdered
+        ? undefined
+        : this.#owners.get(topic);
     const link = processId === undefined || call.isSubscribed ? undefined : this.#links?.to(processId);
     const text = `${JSON.stringify(topic)},${message},${JSON.stringify(step?.request ?? null)},${call.isOrdered}`;
     const isOutOfOrder = call.isOrdered && (this.#hasMessages || this.#publishers.has(String(processId)));
     if (!link || isOutOfOrder || text.length > FRAME_MAX / 2) {
       if (step?.needsLink) return (this.#settle(call, { isUnsent: true }), true);
       this.#prepareToPublish(call);
-      return false;
+      if (call.stamp) this.#publish(topic, message);
+      return call.stamp !== undefined;
     }
     const traffic = this.#trafficOf(link);
     const number = ++traffic.lastSent;
@@ -259,7 +321,7 @@ class Calls {
     if (call.isSubscribed) return;
     call.isSubscribed = true;
     // The node handles this before the call, so nothing needs to wait for it. If it fails, so does the call.
-    this.#presence.handle.subscribe(call.replyTopic).catch(() => {});
+    this.#presence.handle.subscribe(call.replyTopic + (call.stamp ?? "")).catch(() => {});
   }
 
   /** Makes the game's calls that are on links continue as messages, ahead of the next one. */
@@ -270,7 +332,7 @@ class Calls {
   /** @param {Link} link */
   #repeatCalls(link) {
     for (const call of this.#trafficOf(link).outgoing.values()) this.#repeat(call);
-    forgetLater(new WeakRef(this.#traffic), String(link.peer?.linkId));
+    forgetLater(new WeakRef(this.#traffic), String(link.id));
   }
 
   /** @param {Outgoing} call */
@@ -280,13 +342,13 @@ class Calls {
     const { linkId, processId } = call.route.link.peer;
     this.#ordered.delete(call);
     this.#subscribe(call);
-    const requestId = JSON.stringify(call.replyTopic.slice("ipc:".length));
+    const requestId = JSON.stringify(call.replyTopic.slice("ipc:".length) + (call.stamp ?? ""));
     this.#publish(`p:${processId}`, `["${REPEAT}",${requestId},[${JSON.stringify(linkId)},${number},${text}]]`);
   }
 
   /** Publishes a call or a reply. If that fails, the caller's timeout reports it. @param {string} topic @param {string} text */
   #publish(topic, text) {
-    this.#presence.handle.publish(topic, text).catch(() => {});
+    this.#presence.handle.publishInOrder(topic, text, false).catch(() => {});
   }
 
   /** Passes the answer to a call on to Colyseus. @param {Outgoing} call @param {Answer} answer */
@@ -312,7 +374,7 @@ class Calls {
     const { link, number } = call.route;
     call.route = undefined;
     this.#ordered.delete(call);
-    const traffic = this.#traffic.get(String(link.peer?.linkId));
+    const traffic = this.#traffic.get(String(link.id));
     if (!traffic) return;
     traffic.outgoing.delete(number);
     traffic.done.push(number);
@@ -329,7 +391,7 @@ class Calls {
 
   /** @param {Link} link */
   #trafficOf(link) {
-    const id = String(link.peer?.linkId);
+    const id = String(link.id);
     if (!this.#traffic.has(id)) this.#traffic.set(id, new Traffic());
     return /** @type {Traffic} */ (this.#traffic.get(id));
   }
@@ -337,7 +399,7 @@ class Calls {
   /** Closes a link that has outlived `stop`, once it has no calls. @param {Link} link */
   #closeIfUnused(link) {
     if (!link.isOpen || this.#links?.all.has(link)) return;
-    const traffic = this.#traffic.get(String(link.peer?.linkId));
+    const traffic = this.#traffic.get(String(link.id));
     const isRunning = [...(traffic?.incoming.values() ?? [])].some(({ answer }) => answer === undefined);
     if (!isRunning && !traffic?.outgoing.size) link.close();
   }
@@ -368,6 +430,8 @@ class Calls {
       return void (call && this.#settle(call, words[1] ?? {}, Number(words[2])));
     }
     const [done, ...call] = words;
+    // The caller repeats the calls that it still awaits. The next link also compares the clocks anew.
+    if (kind === CALL && seemsLate(call[2], link.clockOffsetMs)) return link.close();
     if (kind === CALL) this.#serve(link, traffic, call);
     for (const number of Array.isArray(done) ? done : []) {
       const replyTopic = String(traffic.incoming.get(number)?.replyTopic);
@@ -380,7 +444,7 @@ class Calls {
   /** @param {any[]} message */
   #serveRepeat(message) {
     const [linkId, ...call] = Array.isArray(message[2]) ? message[2] : [];
-    const link = [...(this.#links?.all ?? [])].find(({ peer }) => peer?.linkId === linkId);
+    const link = [...(this.#links?.all ?? [])].find(({ id }) => id === linkId);
     // Whatever the link has not delivered is being repeated.
     link?.close();
     const traffic = this.#traffic.get(linkId);
@@ -412,8 +476,9 @@ class Calls {
         });
       }
     };
-    if (this.joins) this.joins.serve(topic, request, run, refuse);
-    else run(undefined);
+    const begin = () => (this.joins ? this.joins.serve(topic, request, run, refuse) : run(undefined));
+    if (link || !seemsLate(message)) begin();
+    else this.#isAwaited(message).then((is) => (is ? begin() : refuse()));
   }
 
   /** @param {Incoming} incoming @param {Answer} answer */

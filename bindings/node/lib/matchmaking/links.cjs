@@ -20,13 +20,17 @@ const FRAME_MAX = 64 * 1024;
 /** How long after dialling a process waits before it asks the nodes without a link again. */
 const REDIAL_MS = 5_000;
 
-/** @typedef {{ linkId: string, processId: string, checksSeats: boolean }} Hello */
+/** @typedef {{ linkId: string, processId: string, checksSeats: boolean, sentAt?: number }} Hello */
 /** @typedef {{ onFrame: (link: Link, frame: any[]) => void, onClose: (link: Link) => void }} Listener */
 
 class Link {
   isOpen = true;
-  /** The introduction of the other process, whose `linkId` both ends know the link by. @type {Hello | undefined} */
+  /** What both ends know the link by. The end that has dialled knows it from the start. @type {string | undefined} */
+  id;
+  /** The introduction of the other process. @type {Hello | undefined} */
   peer;
+  /** How far this process' clock is ahead of the other's, plus the time that the introduction took to arrive. */
+  clockOffsetMs = 0;
   #shared;
   #native;
   #stream;
@@ -149,7 +153,8 @@ class Links {
 
   /** @param {number} stream @param {string} nodeId @param {string} [linkId] given by the end that has dialled */
   #add(stream, nodeId, linkId) {
-    const introduce = (/** @type {string} */ id) => link.send(JSON.stringify([{ ...this.self, linkId: id }]));
+    const introduce = (/** @type {string} */ id) =>
+      link.send(JSON.stringify([{ ...this.self, linkId: id, sentAt: Date.now() }]));
     const link = new Link(this.handle.shared, stream, nodeId, {
       onFrame: (_, frame) => {
         if (link.peer) return this.listener.onFrame(link, frame);
@@ -157,11 +162,14 @@ class Links {
         if (typeof peer?.processId !== "string" || typeof peer.linkId !== "string" || this.#isStopped)
           return link.close();
         link.peer = peer;
+        link.id ??= peer.linkId;
+        if (typeof peer.sentAt === "number") link.clockOffsetMs = Date.now() - peer.sentAt;
         if (!this.#byProcess.has(peer.processId)) this.#byProcess.set(peer.processId, link);
         if (!linkId) introduce(peer.linkId);
       },
       onClose: () => this.#remove(link),
     });
+    link.id = linkId;
     this.all.add(link);
     if (linkId) introduce(linkId);
     return link;
@@ -170,7 +178,8 @@ class Links {
   /** @param {Link} link */
   #remove(link) {
     this.all.delete(link);
-    if (!link.peer) return;
+    // The other end may have called on a link whose introduction this end has never read.
+    if (!link.peer) return void (link.id && this.listener.onClose(link));
     const { processId } = link.peer;
     if (this.#byProcess.get(processId) === link) {
       const other = [...this.all].find(({ peer }) => peer?.processId === processId);

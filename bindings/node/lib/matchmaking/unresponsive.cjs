@@ -1,7 +1,8 @@
-// The processes that have failed a health check of Colyseus, but are alive. Their rooms stay listed, so a join by id or
-// a lobby still finds them. A search for a seat passes them over, or one endless loop would fail such joins everywhere.
+// The processes that have failed a health check of Colyseus, but are alive: blocked, or cut off from this one. Their
+// rooms stay listed, so a join by id or a lobby still finds them. A search for a seat passes them over, or one endless
+// loop would fail such joins everywhere.
 //
-// Invariant: a process is passed over only until it answers again.
+// Invariant: a process is passed over until it answers again, or until every node has said that it is gone.
 "use strict";
 
 const { randomUUID } = require("node:crypto");
@@ -60,7 +61,8 @@ class Unresponsive {
     this.#since.set(processId, since);
     try {
       await handle.subscribe(replies);
-      while (isOpen() && (await handle.publish(`p:${processId}`, check, true)) > 0)
+      // The count is null while a node is out of reach, and that may be the process' node.
+      while (isOpen() && (await handle.publish(`p:${processId}`, check, true, true)) !== 0)
         await sleep(CHECK_EVERY_MS, undefined, { ref: false });
     } catch {
       // The node has stopped, or is overloaded. The next failed health check starts again.

@@ -41,6 +41,18 @@ const isCallListener = (callback) => String(callback?.original ?? callback).incl
 /** Returns whether a message is a remote call that reserves a seat or, without a method, creates a room. @param {unknown} data */
 const isJoinStep = (data) => isCall(data) && (data[0] === "_reserveSeat" || isCreation(data));
 
+/** Returns whether a message is a call that reserves seats or creates a room. @param {unknown} data */
+const takesPlace = (data) =>
+  isCall(data) && (isJoinStep(data) || data[0] === null || data[0] === "_reserveMultipleSeats");
+
+/** @param {unknown} data */
+const isHealthCheck = (data) => isCall(data) && data[0] === "healthcheck";
+
+/** Returns how long Colyseus waits for the replies to its own calls. */
+const callTimeoutMs = () => (timeoutMs ??= Number(process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT) || 2_000);
+/** @type {number | undefined} */
+let timeoutMs;
+
 /** Returns the request id of a call that reserves a seat. @param {any} message @returns {string | undefined} */
 const reservationIdOf = (message) =>
   Array.isArray(message) && message[0] === "_reserveSeat" ? String(message[1]) : undefined;
@@ -53,9 +65,11 @@ const isIpcTimeout = (callback) => String(callback).includes("ipc_timeout");
 
 module.exports = {
   NO_ANSWER,
+  callTimeoutMs,
   isCall,
   isCallListener,
   isCreation,
+  isHealthCheck,
   isIpcTimeout,
   isJoinStep,
   isRefusal,
@@ -65,4 +79,5 @@ module.exports = {
   replyTopicOf,
   reservationIdOf,
   successWith,
+  takesPlace,
 };
