@@ -182,7 +182,7 @@ await check("a lobby sees each change of a listing", async () => {
   assert.equal(await removed, first.roomId);
 });
 
-await check("joins, creations and calls publish nothing", async () => {
+await check("joins and their creations publish nothing, and a call to a room only itself", async () => {
   const roomId = await roomAt(otherLight);
   const watcher = await launch();
   await watcher.ask("listenToAll");
@@ -192,7 +192,8 @@ await check("joins, creations and calls publish nothing", async () => {
   await watcher.ask("burst", roomId, [["publish", "end"]]);
   const topics = [];
   await until(async () => topics.push(...(await watcher.ask("events"))) && topics.includes("news"));
-  assert.deepEqual(topics, ["news"]);
+  const calls = games.filter((game) => game !== otherLight).map(() => `$${roomId}`);
+  assert.deepEqual(topics, [...calls, "news"]);
   await watcher.stop();
 });
 
@@ -226,7 +227,6 @@ await check("calls, writes and messages keep their order", async () => {
   await otherLight.ask("events");
   let seed = 1;
   const random = (count) => (seed = (seed * 48271) % 2147483647) % count;
-  // A process stops using its links for these calls when it first publishes, so that happens within a burst.
   for (const game of [light, replica]) {
     for (const kinds of [
       ["call"],
