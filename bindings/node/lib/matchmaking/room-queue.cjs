@@ -2,8 +2,9 @@
 // each room goes to as many of them as it has seats.
 //
 // The lock lets the fleet create one room at a time, so that players of several processes meet in it. A room that the
-// joins of this queue fill by themselves needs no lock. So a crowd gets many rooms at once, and still no more than it
-// needs.
+// joins of this queue fill by themselves needs no lock. So a crowd gets as many rooms at once as it would fill if each
+// were the largest that this queue has seen. A creation that fails, or serves only its own player, shows no such size:
+// the next player then tries alone, for all who wait.
 //
 // Invariant: a room is created only after a current read has found none.
 "use strict";
@@ -12,7 +13,10 @@ const { AsyncResource } = require("node:async_hooks");
 const { performance } = require("node:perf_hooks");
 const { clearTimeout, setTimeout } = require("node:timers");
 
-/** After so many creations in a row that have served nobody else, each join is expected to need a room of its own. */
+/**
+ * After so many creations in a row that have served nobody else, as when `onCreate` makes rooms private, the joins stop
+ * taking turns. Colyseus gives as many a turn of their own.
+ */
 const UNSHARED_MAX = 3;
 
 /** @typedef {import("./seating.cjs").Join} Join */
@@ -43,8 +47,8 @@ class RoomQueue {
   /** @type {Waiter[]} */
   #waiting = [];
   #isRunning = false;
-  /** How many joins one new room is expected to take. */
-  #seats = Infinity;
+  /** The seats of the largest room that players could share, or 0 before the first. */
+  #largest = 0;
   #unshared = 0;
   /** The last room whose seats have all been offered. Its listing may not show that yet. @type {string[]} */
   #filled = [];
@@ -82,10 +86,11 @@ class RoomQueue {
     const found = await this.steps.seekOrLock(join, [...join.refused, ...this.#filled.splice(0)]);
     if (found.isUnsupported) return this.#waiting.splice(0).forEach(({ resolve }) => resolve(found));
     if (found.row) {
-      this.#seats = seatsOf(found.row);
-      return this.#offer(found.row, this.#seats, found.isCurrent ? asking : undefined);
+      this.#noteSeats(seatsOf(found.row));
+      return this.#offer(found.row, seatsOf(found.row), found.isCurrent ? asking : undefined);
     }
-    const creators = this.#waiting.splice(0, Math.max(1, Math.floor(this.#waiting.length / this.#seats)));
+    const seats = this.#unshared >= UNSHARED_MAX ? 1 : this.#largest || Infinity;
+    const creators = this.#waiting.splice(0, Math.max(1, Math.floor(this.#waiting.length / seats)));
     await Promise.all(creators.map((waiter, at) => this.#start(waiter, { ...found, holdsLock: at === 0 })));
   }
 
@@ -108,23 +113,21 @@ class RoomQueue {
     try {
       const { row, fits } = await context.runInAsyncScope(() => this.steps.create(join, found));
       resolve({ row, isCreator: true });
-      if (!fits) return this.#noteUnshared(begin);
-      [this.#seats, this.#unshared] = [seatsOf(row), 0];
-      this.#offer(row, this.#seats - 1);
+      if (!fits) return void this.#unshared++;
+      const seats = seatsOf(row);
+      this.#noteSeats(seats);
+      // After a slow room for one player, the others have waited for as long as Colyseus would let them.
+      if (seats === 1) this.#unshared += performance.now() - begin > this.patienceMs / 2 ? UNSHARED_MAX : 1;
+      this.#offer(row, seats - 1);
     } catch (error) {
       reject(error);
-      this.#noteUnshared(begin);
+      this.#unshared++;
     }
   }
 
-  /**
-   * Notes a creation that has failed, or whose room other joins cannot find. If that is so for every player, as when
-   * `onCreate` makes rooms private, they should not take turns. After a slow one, they have waited long enough.
-   *
-   * @param {number} begin
-   */
-  #noteUnshared(begin) {
-    if (++this.#unshared >= UNSHARED_MAX || performance.now() - begin > this.patienceMs / 2) this.#seats = 1;
+  /** @param {number} seats those of a room that the joins can find */
+  #noteSeats(seats) {
+    if (seats > 1) [this.#largest, this.#unshared] = [Math.max(this.#largest, seats), 0];
   }
 
   /** @param {any} row @param {number} seats @param {Set<Waiter>} [current] those for whom the row is current */

@@ -1,0 +1,40 @@
+// How many rooms the joins of one filter get, without a cluster.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { RoomQueue } from "../lib/matchmaking/room-queue.cjs";
+
+const PATIENCE_MS = 200;
+
+/** Queues `count` joins. `make` gets the number of a creation, and returns the room's seats, or 0 for a private one. */
+async function crowd(count, make) {
+  let [rooms, running, peak] = [0, 0, 0];
+  const steps = {
+    seekOrLock: async () => ({ holdsLock: true }),
+    admit: async () => {},
+    onEmpty() {},
+    async create() {
+      const roomId = rooms++;
+      peak = Math.max(peak, ++running);
+      const maxClients = await nextTurn()
+        .then(() => make(roomId))
+        .finally(() => running--);
+      return { row: { roomId, maxClients }, fits: maxClients > 0 };
+    },
+  };
+  const queue = new RoomQueue(steps, PATIENCE_MS);
+  await Promise.allSettled(Array.from({ length: count }, () => queue.add({ refused: [] })));
+  return { rooms, peak };
+}
+
+test("players share a room after creations that have served nobody else", async () => {
+  const fail = () => Promise.reject(new Error("no database"));
+  const slowly = (then) => () => sleep(PATIENCE_MS * 0.6).then(then);
+  for (const odd of [[slowly(fail)], [fail, slowly(fail)], [slowly(() => 0)], [() => 1]])
+    assert.equal((await crowd(9, (at) => (odd[at] ?? (() => 100))())).rooms, odd.length + 1);
+});
+
+test("a crowd gets its rooms at once, and no more than it fills", async () => {
+  assert.deepEqual(await crowd(40, () => 4), { rooms: 10, peak: 9 });
+  assert.deepEqual(await crowd(40, () => 0), { rooms: 40, peak: 37 });
+});
