@@ -147,3 +147,16 @@ test("steps that never end stop no search", async () => {
   for (const step of names(100)) admission.begin(step);
   assert.equal(await admission.admit(async () => "found"), "found");
 });
+
+test("searches that wait for a lock or a blocked process hold up no other filter", async () => {
+  for (const mayWait of [true, false]) {
+    const admission = new Admission();
+    const { promise: blocked, resolve: unblock } = Promise.withResolvers();
+    let begun = 0;
+    const wait = async () => void (begun++, admission.track(blocked.then(), mayWait));
+    const party = names(200).map(() => admission.admit(wait, "party"));
+    assert.ok((await admission.admit(async () => begun, "plaza")) < 200);
+    unblock();
+    await Promise.all(party);
+  }
+});

@@ -4,8 +4,12 @@
 //
 // The *steps* of joins are searches, writes of listings and counts, and calls to other processes. The limit on
 // concurrent steps is the number that completed within the last `TARGET_MS`. By Little's law, that keeps the latency of
-// a step near `TARGET_MS`. A step that runs the game's `onCreate` may only be waiting for a database, so it counts only
-// while the event loop is late.
+// a step near `TARGET_MS`.
+//
+// Only work counts, and waiting does not. A step that runs the game's `onCreate`, or asks for the lock of a filter, may
+// only be waiting for a database, so it counts only while the event loop is late. Any other step is waiting if it is
+// overdue while the event loop is idle and no step ends, as with a call to a blocked process. The queued searches may
+// be about to wait for the same thing, so one search of each filter then goes ahead of them.
 //
 // Node.js accepts one connection in each turn of its event loop. When joins make the turns long, players who have a
 // seat wait in the kernel's accept queue behind those who are still asking for one, until the seat expires. So searches
@@ -35,6 +39,8 @@ const TARGET_SEARCHES = 4;
  */
 const DRIFT = 0.002;
 const WINDOW_MIN = 16;
+/** A step is overdue after this multiple of the target latency. */
+const OVERDUE = 2;
 /**
  * A step that takes longer than this stops counting against the limit, so that one unresponsive room or process does
  * not block all joins.
@@ -145,7 +151,7 @@ class Trend {
   }
 }
 
-/** @typedef {{ since: number, begin: () => void, reject: (error: Error) => void }} Waiter */
+/** @typedef {{ since: number, filter: unknown, begin: () => void, reject: (error: Error) => void }} Waiter */
 
 class Admission {
   /** The steps under way, the oldest first. @type {Map<unknown, { since: number, mayWait: boolean }>} */
@@ -172,8 +178,15 @@ class Admission {
     this.#patienceMs = patienceMs;
   }
 
-  /** Runs a search when there is room for another join. @template T @param {() => Promise<T>} search @returns {Promise<T>} */
-  admit(search) {
+  /**
+   * Runs a search when there is room for another join.
+   *
+   * @template T
+   * @param {() => Promise<T>} search
+   * @param {unknown} [filter] equal for searches that look for the same rooms
+   * @returns {Promise<T>}
+   */
+  admit(search, filter) {
     backlog ??= new Backlog();
     if (this.#waiting.length === 0 && this.#hasRoom()) return this.#search(search);
     return new Promise((resolve, reject) => {
@@ -181,14 +194,14 @@ class Admission {
         this.#isNewestFirst = true;
         this.#refuseOldest();
       }
-      this.#waiting.push({ since: performance.now(), begin: () => resolve(this.#search(search)), reject });
+      this.#waiting.push({ since: performance.now(), filter, begin: () => resolve(this.#search(search)), reject });
       if (!this.#isTicking) this.#tick();
     });
   }
 
   /** Counts a promise as a step, and returns it. @template T @param {Promise<T>} step */
-  track(step) {
-    this.begin(step);
+  track(step, mayWait = false) {
+    this.begin(step, mayWait);
     step.then(
       () => this.end(step, true),
       () => this.end(step, false),
@@ -196,7 +209,7 @@ class Admission {
     return step;
   }
 
-  /** @param {unknown} step @param {boolean} [mayWait] whether it runs code of the game */
+  /** @param {unknown} step @param {boolean} [mayWait] whether it depends on code of the game */
   begin(step, mayWait = false) {
     this.#steps.set(step, { since: performance.now(), mayWait });
   }
@@ -218,11 +231,12 @@ class Admission {
     return found;
   }
 
+  get #targetMs() {
+    return Math.max(TARGET_MS, TARGET_SEARCHES * this.#fastest.ms);
+  }
+
   #endedLately() {
-    return (
-      this.#ended *
-      Math.exp(Math.min(0, this.#endedAt - performance.now()) / Math.max(TARGET_MS, TARGET_SEARCHES * this.#fastest.ms))
-    );
+    return this.#ended * Math.exp(Math.min(0, this.#endedAt - performance.now()) / this.#targetMs);
   }
 
   #hasRoom() {
@@ -272,6 +286,21 @@ class Admission {
     while (this.#isOverloaded && this.#oldestMs() > this.#patienceMs * OVERLOAD_WAIT) this.#refuseOldest();
   }
 
+  /** Stops counting the steps that only wait. @param {boolean} isIdle whether the event loop is */
+  #dropWaitingSteps(isIdle) {
+    const now = performance.now();
+    const isStill = isIdle && now - this.#endedAt > TICK_MS / 2;
+    const limitMs = isStill ? Math.min(STEP_MAX_MS, OVERDUE * this.#targetMs) : STEP_MAX_MS;
+    const count = this.#steps.size;
+    for (const [step, { since, mayWait }] of this.#steps)
+      if (now - since >= limitMs || (mayWait && isIdle)) this.#steps.delete(step);
+    if (!isStill || this.#steps.size === count || backlog?.exists) return;
+    const firsts = new Set(new Map(this.#waiting.toReversed().map((waiter) => [waiter.filter, waiter])).values());
+    const ahead = this.#waiting.filter((waiter) => firsts.has(waiter));
+    this.#waiting = this.#waiting.filter((waiter) => !firsts.has(waiter));
+    for (const waiter of ahead) waiter.begin();
+  }
+
   async #tick() {
     const release = () => this.#release();
     const trend = new Trend(this.#patienceMs / 8);
@@ -279,11 +308,8 @@ class Admission {
     for (this.#isTicking = true; this.#waiting.length > 0; release()) {
       await trend.observe(() => this.#waiting.length);
       this.#judge(trend);
-      const now = performance.now();
       // One punctual tick does not prove that the process is idle, because an overloaded process has some too.
-      const isIdle = trend.isCalm && !(this.#isNewestFirst && trend.isLate);
-      for (const [step, { since, mayWait }] of this.#steps)
-        if (now - since >= STEP_MAX_MS || (mayWait && isIdle)) this.#steps.delete(step);
+      this.#dropWaitingSteps(trend.isCalm && !(this.#isNewestFirst && trend.isLate));
     }
     trend.close();
     backlog?.listeners.delete(release);
