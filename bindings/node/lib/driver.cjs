@@ -8,7 +8,7 @@
 const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { QuorateError } = require("./error.cjs");
 const { noteDriver, noteRemoval } = require("./lobby.cjs");
-const { bootingMatchMaker, interceptBoot, isCalledByServer, lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
+const { bootingMatchMaker, failBoot, interceptBoot, isCalledByServer, lineInUse, meetColyseus, promiseForColyseus, searchOfJoin, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
 const { checkRoomId, fieldOf } = require("./matchmaking/room-id.cjs");
 const { Search, isPlainText } = require("./matchmaking/search.cjs");
@@ -42,6 +42,9 @@ const NOTED_ROWS_MAX = 256;
 
 /** Whether a room has an id. RedisDriver skips some writes for 0 and "", which leaves such a room listed wrongly. */
 const hasId = ({ roomId }) => Boolean(roomId) || roomId === 0 || roomId === "";
+
+/** Returns a text that is equal for searches of the same rooms. Values that are objects all count as one. @param {object} conditions */
+const filterOf = (conditions) => Object.values(conditions).map((value) => (Object(value) === value ? "" : String(value))).join();
 
 /** Returns a row as it is stored. Refuses one whose id would no longer name its field after JSON. */
 function serialize(row) {
@@ -92,7 +95,11 @@ class ClusterDriver {
     if (this.handle.shared?.isGone || this.handle.isMarked) await this.handle.rejoin();
     // Colyseus calls this as soon as a server is defined, whether or not it will ever listen.
     const ready = this.handle.shared?.servers?.inBackground(() => this.handle.ready()) ?? this.handle.ready();
-    const booted = this.handle.shared?.awaitBoot?.(ready) ?? ready;
+    const booted = (this.handle.shared?.awaitBoot?.(ready) ?? ready).catch((error) => {
+      if (!isForServer || this.handle.shared?.isAbandoned) throw error;
+      // A server does not pass this error on to `listen`. That gets it from the matchmaker, or else from its first call.
+      if (matchMaker) failBoot(matchMaker, error);
+    });
     // The node has begun after one microtask.
     await Promise.race([booted, undefined]);
     if (starting?.endsWithCall) {
@@ -166,7 +173,7 @@ class ClusterDriver {
     if (conditions.locked !== false || conditions.private !== false) return this.first(conditions, sort, needsCount);
     const admission = this.handle.shared?.admission;
     const first = () => (this.unresponsive.isEmpty ? this.first(conditions, sort, needsCount) : this.firstResponsive(conditions, sort, needsCount));
-    return admission ? admission.admit(first) : first();
+    return admission ? admission.admit(first, filterOf(conditions)) : first();
   }
 
   /** Like `first`, but passes over the rooms of processes that do not answer. */

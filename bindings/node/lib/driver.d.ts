@@ -62,7 +62,7 @@ export interface Sortable {
  *
  * After 10 s without a leader, a join fails with the code 503. The driver's calls within that join fail with the same
  * `code`, and have the `QuorateError` as their `cause`. With `defineServer` or `attach`, up to 4,096 joins first wait
- * for 45 s. `server.listen()` waits for a leader without a timeout, and warns once.
+ * for 45 s. `server.listen()` waits for a leader without a timeout, and warns once. It rejects if the node cannot start.
  *
  * Updates of room listings and lobbies do not fail, because Colyseus would react by closing all rooms. They are written
  * once the cluster is back.
@@ -71,8 +71,8 @@ export interface Sortable {
  *
  * Colyseus times slow joins out and retries them, so an overloaded fleet that accepted every join would complete almost
  * none. The driver therefore queues `join` and `joinOrCreate`, and starts them only as fast as the fleet completes
- * them. `joinById`, `create` and reconnections skip the queue. An `onCreate` that is only waiting, as for a database,
- * does not delay other joins.
+ * them. `joinById`, `create` and reconnections skip the queue. A join that is only waiting, as for an `onCreate`, for
+ * another player's room or for a blocked process, does not hold up the joins of other filters.
  *
  * A short burst is only delayed. If the queue keeps growing, the newest joins go first, because their players are the
  * most likely to be still there. A process refuses joins with 503 in two cases:

@@ -46,6 +46,16 @@ export type WarningCode =
    * types.
    */
   | "QUORATE_OTHER_PROJECT"
+  /**
+   * One process runs two nodes of a cluster, each with its own port and copy of the state. Give both users the same
+   * options, or create one presence and pass it on.
+   */
+  | "QUORATE_SECOND_NODE"
+  /**
+   * Joins work, but take Colyseus' own steps, which need more round trips. Either the game has changed how Colyseus
+   * finds a room, or this release of quorate does not know your Colyseus. In the second case, upgrade quorate.
+   */
+  | "QUORATE_SLOWER_JOINS"
   /** A test ignores a fleet or store from a `.env` file. To use it, move it to `.env.test`. */
   | "QUORATE_TEST_IGNORES_VARIABLE"
   /** The next deploy would lose matches. Make the changes that the text lists, from your host's recipe. */

@@ -38,8 +38,9 @@
 //
 // - The game has a movable room. A room's next process must get the calls that the last one has missed, so all calls
 //   are published.
-// - Colyseus is 0.15, an early 0.16, or inside a bundle. The driver then cannot tell which method makes a search, or
-//   the lock differs. Calls still use links (`calls.cjs`).
+// - Colyseus is 0.15 or inside a bundle, or its joins have code that this release does not know, as after a patch. Calls
+//   still use links (`calls.cjs`).
+// - The game has replaced `getFilterOptions`, or changes the conditions on their way to the driver.
 // - The fleet has more than 32 nodes, and therefore no links. Calls are published, and searches are linearizable. A new
 //   room still takes the shorter steps.
 // - The room is in a process of quorate 0.7.0, or in one that uses the Redis port. That process checks no seat, so the
@@ -57,6 +58,7 @@
 
 const { performance } = require("node:perf_hooks");
 const { nextTick } = require("node:process");
+const { setImmediate: nextTurn } = require("node:timers/promises");
 const { isCreation, isRefusal, optionsOf, reservationIdOf, successWith } = require("../internals/colyseus/ipc.cjs");
 const { NewRooms } = require("./new-rooms.cjs");
 const { Phases } = require("./outage-retries.cjs");
@@ -66,6 +68,8 @@ const { matchesPlainly } = require("./search.cjs");
 
 /** After this many refusals, a join goes on in Colyseus' way. */
 const REFUSALS_MAX = 256;
+/** A refusal by a room of this process needs no I/O, so a join lets the event loop turn after this many. */
+const REFUSALS_IN_TURN = 4;
 /** How long joins take their usual steps, after the node's gateway has turned out to be too old for these. */
 const OLD_GATEWAY_MS = 10_000;
 /** A room with fewer free seats is searched for each time, so that the players of all processes fill the same one. */
@@ -149,7 +153,7 @@ class Seating {
    * @returns {Join | undefined}
    */
   joinOf(site, conditions, sort) {
-    const join = this.internals.joinAt(site);
+    const join = this.internals.joinAt(site, conditions);
     const { driver } = this;
     if (!join || !this.calls.isActive || !driver.unresponsive.isEmpty || this.calls.isSuspended()) return undefined;
     if (Phases.of(driver.handle.shared).isHalted || performance.now() - this.#oldGatewayAt < OLD_GATEWAY_MS)
@@ -170,7 +174,7 @@ class Seating {
    */
   async find(join, usualSearch) {
     const { admission } = this.driver.handle.shared;
-    const offer = await this.#choose(join, await admission.admit(() => this.#look(join)));
+    const offer = await this.#choose(join, await admission.admit(() => this.#look(join), join.search.words[0]));
     if (offer.isUnsupported) return usualSearch();
     if (!offer.row) return undefined;
     // Colyseus 0.16 gives the creator of a room its live listing.
@@ -211,7 +215,7 @@ class Seating {
         if (join.search.confirms(offer.row)) return offer;
       }
       this.#largeRooms.delete(join.search.words[0]);
-      join.refused.push(String(roomId));
+      if (join.refused.push(String(roomId)) % REFUSALS_IN_TURN === 0) await nextTurn();
     }
     return { isUnsupported: true };
   }
@@ -315,12 +319,14 @@ class Seating {
     /** @type {import("./room-queue.cjs").Steps} */
     const steps = {
       seekOrLock: async (first, refused) => {
-        const found = await this.driver.handle.shared.admission.track(this.#seek(first, refused, this.#lockOf(first)));
+        const seeking = this.#seek(first, refused, this.#lockOf(first));
+        // Another process may hold the lock for as long as its `onCreate` takes.
+        const found = await this.driver.handle.shared.admission.track(seeking, true);
         if (found.row && found.holdsLock) this.#release(first, undefined, found.row.roomId);
         return found;
       },
       create: (creator, found) => this.#create(creator, found),
-      admit: () => this.driver.handle.shared.admission.admit(async () => {}),
+      admit: () => this.driver.handle.shared.admission.admit(async () => {}, join.search.words[0]),
       onEmpty: () => this.#queues.delete(key),
     };
     this.#queues.set(key, (queue = new RoomQueue(steps, this.#lockOf(join).ttlMs)));

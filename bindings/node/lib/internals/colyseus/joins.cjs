@@ -1,75 +1,149 @@
 // What the search of a join needs from Colyseus beyond the driver's arguments: which method has made it, with which
 // options, and how Colyseus locks the creation of a room. Source: `@colyseus/core` 0.16 to 0.18, `MatchMaker.ts`.
 //
-// Invariant: with a Colyseus that differs from what this file expects, joins take their usual steps.
+// Invariant: the short steps replace only code that is recognized as a whole, and use only arguments that Colyseus has
+// passed for this very search. Otherwise joins take Colyseus' own steps, and a warning says so once.
 "use strict";
 
-const { intercept } = require("../intercept.cjs");
+const { createHash } = require("node:crypto");
+const { warnOnce } = require("../../warnings.cjs");
 
 const SEARCH_CALL = "await findOneRoomAvailable(";
-/** Earlier versions of 0.16 have another lock, and 0.15 has none. */
-const LOCK_TOPIC = "`concurrent:${handler.name}:${concurrencyKey}`";
-/** Colyseus lets its lock expire after twice this many seconds. */
-const LOCK_WAIT = Number(process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME || 0.5);
+/**
+ * The functions that the short steps skip or rely on, with the digests of their published texts in both module formats,
+ * from 0.16.20 to 0.18.33. Add a digest only after comparing the new text with the steps in `seating.cjs`.
+ */
+const DIGESTS = {
+  joinOrCreate: ["e1649fb32d", "9589b76441", "c111e50a0d"],
+  join: ["85ec8ecf3d", "b93965332e", "72b385b0f6", "60b4bc520a", "5df712a7a9"],
+  findOneRoomAvailable: ["03e5300d23"],
+  getHandler: ["24bd9acd22", "69f83668c7", "678b4e61fc"],
+  concurrentJoinOrCreateRoomLock: ["4a50b50b4c", "a8d961022b"],
+  getConcurrencyHashKey: ["4bb78da9d1"],
+  reserveSeatFor: ["a1d508ea0b", "5ffddc5716", "3246d3edc9", "725964481b", "28b4e95591", "32764cdee7"],
+  remoteRoomCall: ["c06230be86", "b7e2834e06", "6aa0ffabe5", "cfbd79fc2d", "e7f6685da0", "e07852d2a3", "aa609027f0"],
+};
+/** Where `handleCreateRoom` gives a room its listing, in the private field that `listingOf` reads. */
+const LISTING_FIELD = /\broom(\["_listing"\]|\.listing) = /;
+
+/** Returns the text of a function at the top level of a module. @param {string} source @param {string} name */
+const textOf = (source, name) => source.match(new RegExp(`^(async )?function ${name}\\([^]*?^}`, "m"))?.[0] ?? "";
+
+/** @param {string} text */
+const digestOf = (text) => createHash("sha256").update(text.replace(/\s+/g, " ")).digest("hex").slice(0, 10);
+
+/**
+ * Returns the name of a part of Colyseus that is not as the short steps need it, if there is one.
+ *
+ * @param {import("./matchmaker.cjs").Modules} modules
+ */
+function unknownPart({ matchMaker, RegisteredHandler, Room, getLockId, lockWait, source }) {
+  for (const [name, digests] of Object.entries(DIGESTS)) {
+    const text = textOf(source, name);
+    // A loader may have compiled other code than the file has.
+    const isLoaded = String(matchMaker[name] ?? text) === text;
+    if (!isLoaded || !digests.includes(digestOf(text))) return `${name} (digest ${digestOf(text)})`;
+  }
+  if (!LISTING_FIELD.test(textOf(source, "handleCreateRoom"))) return "the field of a room's listing";
+  if (!(Number(lockWait) > 0 && Number.isFinite(lockWait))) return "COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME";
+  const functions = {
+    getLockId,
+    getHandler: matchMaker.getHandler,
+    getLocalRoomById: matchMaker.getLocalRoomById,
+    getFilterOptions: RegisteredHandler?.prototype.getFilterOptions,
+    hasReachedMaxClients: Room?.prototype.hasReachedMaxClients,
+  };
+  return Object.entries(functions).find(([, value]) => typeof value !== "function")?.[0];
+}
+
+/** @param {string} joins @param {string} reason */
+const warnOfOwnSteps = (joins, reason) =>
+  warnOnce("QUORATE_SLOWER_JOINS", `${joins} take Colyseus' own steps, which need more round trips, because ${reason}`);
 
 /**
  * Returns the number of the line on which a function first searches for a room.
  *
  * @param {string} source that of the function's module
- * @param {Function} method
+ * @param {string} name
  */
-function lineOfSearch(source, method) {
-  const [start, offset] = [source.indexOf(String(method)), String(method).indexOf(SEARCH_CALL)];
-  return start < 0 || offset < 0 ? undefined : source.slice(0, start + offset).split("\n").length;
+function lineOfSearch(source, name) {
+  const text = textOf(source, name);
+  return source.slice(0, source.indexOf(text) + text.indexOf(SEARCH_CALL)).split("\n").length;
 }
 
 /** @type {WeakMap<object, JoinInternals | undefined>} */
 const known = new WeakMap();
 
 class JoinInternals {
-  /** @type {Map<number | undefined, "join" | "joinOrCreate">} */
+  /** @type {Map<number | null, string>} */
   #methods;
-  /** The last call of `getFilterOptions`. A search makes one just before it calls the driver. @type {any} */
+  #modules;
+  /** What this class has put in the place of `getFilterOptions`. */
+  #hook;
+  /** Its last call. @type {{ handler: unknown, options: unknown, filters: Record<string, unknown> } | undefined} */
   #filtered;
 
   /** @param {import("./matchmaker.cjs").Modules} modules */
-  static of({ matchMaker, RegisteredHandler, source }) {
-    if (known.has(matchMaker)) return known.get(matchMaker);
-    const lines = [lineOfSearch(source, matchMaker.join), lineOfSearch(source, matchMaker.joinOrCreate)];
-    const isKnown =
-      !lines.includes(undefined) &&
-      lines[0] !== lines[1] &&
-      String(matchMaker.joinOrCreate).includes(LOCK_TOPIC) &&
-      typeof matchMaker.getLocalRoomById === "function" &&
-      typeof RegisteredHandler?.prototype.getFilterOptions === "function";
-    known.set(matchMaker, isKnown ? new JoinInternals(matchMaker, RegisteredHandler.prototype, lines) : undefined);
+  static of(modules) {
+    const { matchMaker, line } = modules;
+    // Colyseus 0.15 has no lock, and so never has the short steps.
+    if (known.has(matchMaker) || line === "0.15") return known.get(matchMaker);
+    const part = unknownPart(modules);
+    if (part) warnOfOwnSteps("joins", `this release of quorate does not recognize ${part} in your Colyseus`);
+    known.set(matchMaker, part ? undefined : new JoinInternals(modules));
     return known.get(matchMaker);
   }
 
-  /** @param {any} matchMaker @param {object} handlers @param {Array<number | undefined>} lines */
-  constructor(matchMaker, handlers, [ofJoin, ofJoinOrCreate]) {
-    this.matchMaker = matchMaker;
-    this.#methods = new Map([
-      [ofJoin, "join"],
-      [ofJoinOrCreate, "joinOrCreate"],
-    ]);
-    intercept(handlers, "getFilterOptions", (words, getFilterOptions) => {
-      const filters = getFilterOptions(...words);
-      this.#filtered = { options: words[0], filters };
+  /** @param {import("./matchmaker.cjs").Modules} modules */
+  constructor(modules) {
+    this.#modules = modules;
+    this.matchMaker = modules.matchMaker;
+    this.#methods = new Map(["join", "joinOrCreate"].map((name) => [lineOfSearch(modules.source, name), name]));
+    const { prototype } = modules.RegisteredHandler;
+    const { getFilterOptions } = prototype;
+    const internals = this;
+    this.#hook = prototype.getFilterOptions = function (/** @type {unknown[]} */ ...words) {
+      const filters = getFilterOptions.apply(this, words);
+      internals.#filtered = { handler: this, options: words[0], filters };
       return filters;
-    });
+    };
   }
 
   /**
    * Describes the join whose first search is running.
    *
+   * `findOneRoomAvailable` passes the client's options to `getFilterOptions` of the room type, and the result straight
+   * to the driver. So the hook's last call is that of this join if the room type still has the hook as its method, and
+   * the driver has got that result.
+   *
    * @param {NodeJS.CallSite} site the caller of `findOneRoomAvailable`
+   * @param {Record<string, any>} conditions what the driver has got
    * @returns {{ mayCreate: boolean, options: any, filters: Record<string, unknown> } | undefined}
    */
-  joinAt(site) {
-    const [method, filtered] = [this.#methods.get(site.getLineNumber() ?? 0), this.#filtered];
+  joinAt(site, conditions) {
+    const [method, filtered] = [this.#methods.get(site.getLineNumber()), this.#filtered];
     this.#filtered = undefined;
-    return method && filtered && { mayCreate: method === "joinOrCreate", ...filtered };
+    const { name } = conditions;
+    const handler = method && this.#handlerOf(name);
+    if (!handler) return undefined;
+    if (handler.getFilterOptions !== this.#hook)
+      return void warnOfOwnSteps(`joins of "${name}"`, "the game has replaced getFilterOptions");
+    if (!filtered || filtered.handler !== handler) return undefined;
+    const { options, filters } = filtered;
+    const expected = Object.entries({ locked: false, name, private: false, ...filters });
+    const isSame = expected.every(([key, value]) => Object.is(conditions[key], value));
+    if (!isSame || expected.length !== Object.keys(conditions).length)
+      return void warnOfOwnSteps(`joins of "${name}"`, "the game changes the conditions of their search");
+    return { mayCreate: method === "joinOrCreate", options, filters };
+  }
+
+  /** Returns a room type, if it exists. The game's filter may have put any name into a search. @param {unknown} name */
+  #handlerOf(name) {
+    try {
+      return this.matchMaker.getHandler(name);
+    } catch {
+      return undefined;
+    }
   }
 
   /** Returns the listing of a room in this process, as it is now. @param {unknown} roomId */
@@ -92,10 +166,9 @@ class JoinInternals {
 
   /** Returns the names and the lifetime of the lock for a filter. @param {string} name @param {Record<string, unknown>} filters */
   lockOf(name, filters) {
-    const field = Object.entries(filters)
-      .map(([key, value]) => `${key}:${value}`)
-      .join("-");
-    return { key: `ch:${name}`, field, topic: `concurrent:${name}:${field}`, seconds: 2 * LOCK_WAIT };
+    const { getLockId, lockWait } = this.#modules;
+    const field = getLockId(filters);
+    return { key: `ch:${name}`, field, topic: `concurrent:${name}:${field}`, seconds: 2 * lockWait };
   }
 }
 

@@ -30,6 +30,10 @@ const FRAMES_MAX = 18;
  * The error codes for which a retry cannot help (HTTP 500). All others mean that the cluster is unavailable (HTTP 503).
  */
 const LASTING = new Set(["CONFIG", "ERR", "TOOLARGE", "WRONGTYPE"]);
+/** The code that Colyseus 0.18 puts in the place of one that is no number. Only the message then shows what it was. */
+const UNHANDLED = 523;
+/** The messages of the code `STOPPED`. Those of the other codes begin with the code. */
+const STOPPED_TEXT = /^(STOPPED |this node has (stopped|left))/;
 
 /**
  * The matchmaker controllers that `guardErrors` has already wrapped.
@@ -108,6 +112,13 @@ function versionOf(file) {
 /** @param {string} code */
 const statusOf = (code) => (LASTING.has(code) ? 500 : 503);
 
+/** Returns the code of the `QuorateError` that has this message, if it is one. @param {string} message */
+function codeIn(message) {
+  if (STOPPED_TEXT.test(message)) return "STOPPED";
+  const [code] = message.split(" ", 1);
+  return LASTING.has(code) || isOutage(new QuorateError(code, message)) ? code : undefined;
+}
+
 /**
  * Rethrows an error. A `QuorateError` is wrapped in an error whose `code` is an HTTP status. With a string as the code,
  * Colyseus would respond with status 200, and its client would mistake the error for a seat reservation.
@@ -136,7 +147,8 @@ function guardErrors(controller, line) {
   const { getAvailableRooms } = controller;
   interceptJoins(controller, (words, invoke) =>
     invoke(...words).catch((/** @type {any} */ error) => {
-      const { code, message } = error ?? {};
+      const message = error?.message;
+      const code = (error?.code === UNHANDLED && codeIn(String(message))) || error?.code;
       const isWord = typeof code === "string" && !/^\d+$/.test(code);
       const isOurs = code === "STOPPED" || String(message).startsWith(`${code} `);
       if (isWord && (isOurs || !LINES_WITH_WORDS.includes(line))) error.code = isOurs ? statusOf(code) : 500;
@@ -183,6 +195,12 @@ function interceptBoot({ onReady }, notify) {
   return true;
 }
 
+/** Makes each wait for a matchmaker's boot reject. @param {any} matchMaker @param {unknown} error */
+function failBoot({ onReady }, error) {
+  onReady?.catch(() => {});
+  onReady?.reject?.(error);
+}
+
 /** Returns whether the constructor of Colyseus' server has led to this call. */
 const isCalledByServer = () => callingFiles().some((file) => SERVER_FILE.test(file));
 
@@ -206,17 +224,32 @@ function bootingMatchMaker(driver) {
   }
 }
 
-/** @typedef {{ matchMaker: any, RegisteredHandler: any, source: string }} Modules `source` is that of the matchmaker. */
+/**
+ * @typedef {object} Modules
+ * @property {any} matchMaker
+ * @property {any} RegisteredHandler
+ * @property {any} Room
+ * @property {(filters: object) => string} getLockId
+ * @property {number} lockWait the seconds that Colyseus has read from `COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME`
+ * @property {string} source that of the matchmaker
+ * @property {string | undefined} line
+ */
 
 /** Loads the matchmaker of the calling Colyseus, unless that is bundled or a loader refuses. @returns {Promise<Modules | undefined>} */
 async function loadColyseus() {
   const { pathOf, load } = callingColyseus() ?? {};
   if (!pathOf || !load) return undefined;
   try {
-    const [matchMaker, { RegisteredHandler }] = await Promise.all(
-      ["MatchMaker", "matchmaker/RegisteredHandler"].map(load),
-    );
-    return { matchMaker, RegisteredHandler, source: readFileSync(pathOf("MatchMaker"), "utf8") };
+    const ofLock = existsSync(pathOf("matchmaker/driver")) ? "matchmaker/driver" : "matchmaker/driver/api";
+    const parts = ["matchmaker/RegisteredHandler", "Room", ofLock, "utils/Utils"];
+    const [matchMaker, { RegisteredHandler }, { Room }, { getLockId }, utils] = await Promise.all([
+      load("MatchMaker"),
+      ...parts.map((name) => load(name).catch(() => ({}))),
+    ]);
+    const lockWait = utils.MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME;
+    const file = pathOf("MatchMaker");
+    const source = readFileSync(file, "utf8");
+    return { matchMaker, RegisteredHandler, Room, getLockId, lockWait, source, line: known.get(file) };
   } catch {
     return undefined;
   }
@@ -299,6 +332,7 @@ module.exports = {
   loadColyseus,
   meetColyseus,
   bootingMatchMaker,
+  failBoot,
   interceptBoot,
   promiseForColyseus,
   searchOfJoin,
