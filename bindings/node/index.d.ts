@@ -358,7 +358,8 @@ export declare class ClusterPresence {
    * Returns immediately. Calls wait up to 30 s for the node to become ready.
    *
    * Presences and Socket.IO adapters with the same `NodeOptions` share one node, even if they differ in `db` or
-   * `keyPrefix`. A presence without any `NodeOptions` uses the node that they already share, if there is one.
+   * `keyPrefix`, or outside tests in `isolateTests`. A presence without any `NodeOptions` uses the node that they
+   * already share, if there is one. Other options for the same cluster start a second node, with a warning.
    */
   constructor(options?: NodeOptions & KeyOptions);
   /** A handler that serves the status page from your own server, and connection options for Redis clients. */

@@ -7,7 +7,7 @@
 const { EventEmitter } = require("node:events");
 const { Admission } = require("./matchmaking/admission.cjs");
 const { Aside } = require("./hosting/store-hand-over.cjs");
-const { context, removeAtExit } = require("./process/context.cjs");
+const { context, removeAtExit, testRun } = require("./process/context.cjs");
 const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
 const { Handles } = require("./handles.cjs");
@@ -19,7 +19,7 @@ const { ServerReport } = require("./hosting/server-report.cjs");
 const { shutdown } = require("./process/shutdown.cjs");
 const { Start } = require("./hosting/start.cjs");
 const { FleetVariables } = require("./process/variables.cjs");
-const { warn } = require("./warnings.cjs");
+const { warn, warnOnce } = require("./warnings.cjs");
 
 /** The kinds of what comes from the addon, as `src/port.rs` numbers them. */
 const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST, STREAM] = [0, 1, 2, 3, 4, 5, 6];
@@ -499,13 +499,27 @@ function open(given) {
     const [first] = nodes.values();
     if (first) return new Handle(first, false, namespace);
   }
-  const key = text(options ?? {});
+  const settings = text(options ?? {});
+  // `isolateTests` has no effect outside tests, so it must not choose the node there.
+  const key = testRun() || typeof options?.isolateTests !== "boolean" ? settings : text({ ...options, isolateTests: undefined });
   let shared = nodes.get(key);
   if (!shared) {
-    shared = new Shared(key, key);
+    shared = new Shared(settings, key);
+    if (!testRun()) warnOfSecondNode(JSON.parse(key));
     nodes.set(key, shared);
   }
   return new Handle(shared, false, namespace);
+}
+
+/** Warns if this process already shares a node of the same cluster. An own address shows that two are intended. @param {any} options */
+function warnOfSecondNode(options) {
+  if (options.alone) return;
+  for (const other of nodes.keys().map((key) => JSON.parse(key))) {
+    const names = Object.keys({ ...other, ...options }).filter((name) => JSON.stringify(other[name]) !== JSON.stringify(options[name]));
+    if (names.some((name) => ["alone", "cluster", "url", "listen", "config"].includes(name))) continue;
+    const remedy = "Give both the same options, or create one presence and pass it on";
+    warnOnce("QUORATE_SECOND_NODE", `this process starts a second node for one cluster, because the options differ in ${names.join(", ")}. ${remedy}`);
+  }
 }
 
 /** Starts a node that nobody else in this process uses. */

@@ -138,3 +138,41 @@ test("the last server plays on while it awaits a successor, and then moves its r
   const count = await next.run(({ matchMaker }, id) => matchMaker.getLocalRoomById(id).count, room.roomId);
   assert.equal(count, 1);
 });
+
+/** Runs a program with the example's packages, outside any test. */
+function inProduction(program) {
+  const env = { QUORATE_RENDEZVOUS: place(), QUORATE_TEST_RUN: "", npm_lifecycle_event: "" };
+  const start = `for (const name of ["NODE_TEST_CONTEXT", "NODE_TEST_WORKER_ID"]) delete process.env[name];`;
+  const words = ["--preserve-symlinks", "--input-type=module", "--eval", `${start} ${program}`];
+  return runToEnd([process.execPath, ...words], { cwd: EXAMPLE, env, limitMs: 60_000 });
+}
+
+test("a presence and a server of one cluster share a node, or else get a warning", COLYSEUS, async () => {
+  const { output } = await inProduction(`const { ClusterPresence } = await import("quorate");
+    const { defineServer } = await import("quorate/colyseus");
+    const own = new ClusterPresence({ cluster: "game", isolateTests: true });
+    const { presence } = defineServer({ rooms: {}, quorate: { cluster: "game" } }).options;
+    console.log("shared:", own.handle.shared === presence.handle.shared);
+    new ClusterPresence({ cluster: "game", hangTimeoutMs: 0 });
+    setImmediate(() => process.exit(0));`);
+  assert.match(output, /shared: true/);
+  assert.equal(output.match(/QUORATE_SECOND_NODE.*differ in hangTimeoutMs\./g)?.length, 1, output);
+});
+
+test("`listen` rejects if the node cannot start", COLYSEUS, async () => {
+  const servers = [
+    `(await import("quorate/colyseus")).defineServer({ rooms: {}, quorate })`,
+    `((presence) => core.defineServer({ rooms: {}, presence, driver: new ClusterDriver(presence) }))(new ClusterPresence(quorate))`,
+  ];
+  for (const server of servers) {
+    const { output } = await inProduction(`const { ClusterDriver, ClusterPresence } = await import("quorate");
+      const core = await import("@colyseus/core");
+      const taken = (await import("node:dgram")).createSocket("udp4");
+      await new Promise((resolve) => taken.bind(0, "127.0.0.1", resolve).unref());
+      const quorate = { secret: "${SECRET}", bootstrapExpect: 1, listen: "127.0.0.1:" + taken.address().port };
+      const server = ${server};
+      await server.listen(0, "127.0.0.1").catch((error) => console.log("rejected:", error.name, error.message));
+      process.exit(0);`);
+    assert.match(output, /rejected: QuorateError/, output);
+  }
+});
