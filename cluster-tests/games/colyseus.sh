@@ -55,11 +55,11 @@ run() { # run <line> <seconds> <file> [word...]: the file is relative to games/c
   rm -f "$output"
 }
 
-# Prints the path of the addon of release 0.7.0.
+# Prints the path of the addon of release 0.8.0.
 released_addon() {
   [[ ${QUORATE_TEST_RELEASED_ADDON-} ]] && echo "$QUORATE_TEST_RELEASED_ADDON" && return
   local program
-  program=$("$root/.ci/released" 1a72aa93) && echo "$program.node"
+  program=$("$root/.ci/released" 5443e9fa) && echo "$program.node"
 }
 
 newest=${lines[0]} benches=../../../benches

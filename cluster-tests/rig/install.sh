@@ -50,7 +50,7 @@ mirror_colyseus() {
 # Adds the JavaScript of each release to the current copy: 0.3.0 as `quorate-released`, and later ones as `quorate-VERSION`.
 add_releases() {
   local release
-  for release in released:b88e240 0.4.0:ea5249e 0.5.0:0f0a6820 0.6.0:7600ec40 0.7.0:1a72aa93; do
+  for release in released:b88e240 0.4.0:ea5249e 0.5.0:0f0a6820 0.6.0:7600ec40 0.7.0:1a72aa93 0.8.0:5443e9fa; do
     rm -rf "node_modules/quorate-${release%:*}" && mkdir "node_modules/quorate-${release%:*}" &&
       git -C "$root" archive "${release#*:}:bindings/node" | tar -x -C "node_modules/quorate-${release%:*}" || exit 1
   done

@@ -1,5 +1,5 @@
 // Crowds ask for seats while processes are killed, stopped and cut off: `node seats-faults.mjs OLD_ADDON [ROUNDS]`.
-// The same events happen to a fleet on Redis, to one of this release, and to one that mixes it with 0.7.0 and the Redis port.
+// The same events happen to a fleet on Redis, to one of this release, and to one that mixes it with 0.8.0 and the Redis port.
 // Invariant: it runs in namespaces of its own, and each process is on a machine of its own.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
@@ -16,6 +16,7 @@ const [PLAYERS, SEATS] = [24, 4];
 /** Longer than a link, a session and a call of Colyseus last. */
 const FAULT_MS = 3_000;
 const OLD = { NAPI_RS_NATIVE_LIBRARY_PATH: oldAddon };
+const OLD_LEVEL = { config: "[cluster]\nfeature_level_max = 5" };
 const LIGHT = { QUORATE_COPY: "never" };
 /** The variables of each process. `port` is a process with RedisPresence, on the machine of the first. */
 const FLEETS = {
@@ -44,12 +45,12 @@ class Fleet {
     const variables = FLEETS[this.name][slot];
     let store = this.redis
       ? { redis: `${BRIDGE_IP}:${this.redis.port}` }
-      : { cluster: slot === 0 ? { redis: 6379 } : {} };
+      : { cluster: { ...(slot === 0 && { redis: 6379 }), ...(this.name === "mixed" && OLD_LEVEL) } };
     if (variables === "port") [store, machine] = [{ redis: "127.0.0.1:6379" }, this.games[0].machine];
     if (!machine.holder) await machine.boot();
     if (!this.redis && variables !== "port") network.list(machine, true);
     const env = { QUORATE_URL: this.url, ...(variables !== "port" && variables) };
-    const release = env.NAPI_RS_NATIVE_LIBRARY_PATH && "quorate-0.7.0";
+    const release = env.NAPI_RS_NATIVE_LIBRARY_PATH && "quorate-0.8.0";
     const place = { ...store, file: "rooms/seats.mjs", package: release };
     this.games[slot] = await startGame(place, { machine, env, limitMs: 90_000 });
   }

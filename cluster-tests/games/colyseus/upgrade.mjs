@@ -7,10 +7,10 @@ import { fragile, quiet } from "./players.mjs";
 import { embedded, startGame } from "./processes.mjs";
 
 const PROCESSES = 4;
-/** Until its last deploy, the fleet stays below the level of deferred counts. */
-const config = "[cluster]\nfeature_level_max = 4";
+/** Until its last deploy, the fleet stays at the level of the last release. */
+const config = "[cluster]\nfeature_level_max = 5";
 const RELEASES = {
-  old: { package: "quorate-0.7.0", env: { NAPI_RS_NATIVE_LIBRARY_PATH: process.argv[2] }, config },
+  old: { package: "quorate-0.8.0", env: { NAPI_RS_NATIVE_LIBRARY_PATH: process.argv[2] }, config },
   new: { config },
   unlimited: {},
 };
@@ -70,7 +70,7 @@ async function rollOut(release) {
     await Promise.all([replace(), play()]);
   }
   // Without the limit, a cluster that this release could have created raises its level at once.
-  if (RELEASES[release].config) assert.equal(await level(), 4);
+  if (RELEASES[release].config) assert.equal(await level(), 5);
   return `${joins} joins`;
 }
 
