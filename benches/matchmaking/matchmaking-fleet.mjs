@@ -4,12 +4,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { startGame } from "../../cluster-tests/games/colyseus/processes.mjs";
 import { answer, readSettings } from "../../cluster-tests/rig/answer.mjs";
 import { range } from "../../cluster-tests/rig/figures.mjs";
-import { folder, run, startRedis, startServer } from "../../cluster-tests/rig/launch.mjs";
+import { folder, startRedis } from "../../cluster-tests/rig/launch.mjs";
+import { FAR, NEAR, startWire } from "../../cluster-tests/rig/wire.mjs";
 
-if (!process.env.QUORATE_TEST_NETWORK) throw new Error("this needs a network namespace of its own");
-const { side, count, wire, before } = readSettings();
-/** Servers listen on the first address, and are reached through the delay at the second. See wire.c. */
-const [NEAR, FAR] = ["10.9.0.1", "10.9.0.2"];
+const { side, count, before } = readSettings();
 const REDIS_PORT = 35000;
 /** A fleet above this size keeps copies only on three voters and two spares. */
 const [SMALL_FLEET, REPLICAS] = [10, 5];
@@ -23,8 +21,7 @@ election_timeout_min = "2s"
 election_timeout_max = "4s"
 session_timeout = "5s"`;
 
-await run(["ip", "link", "set", "lo", "mtu", 1500]);
-const line = await startServer([wire], /./s, { hasInput: true, showsErrors: true });
+const wire = await startWire();
 const redis = side === "Redis" && (await startRedis(["--bind", NEAR, "--protected-mode", "no"], REDIS_PORT));
 
 async function start(at) {
@@ -121,7 +118,7 @@ const plays = {
 
 answer({
   async delay(rtt) {
-    line.child.stdin.write(`${rtt * 500}\n`);
+    wire.set(rtt);
     // QUIC must learn the new round trip.
     await sleep(1000);
   },

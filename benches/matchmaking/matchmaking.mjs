@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { median } from "../../cluster-tests/rig/figures.mjs";
-import { exitOnSignals, folder, run, Script } from "../../cluster-tests/rig/launch.mjs";
+import { exitOnSignals, folder, Script } from "../../cluster-tests/rig/launch.mjs";
 
 const DEFAULTS = { processes: "3,12", rtt: "1,20", rounds: "3", only: "", seconds: "2.4", before: "" };
 const options = Object.entries(DEFAULTS).map(([name, text]) => [name, { type: "string", default: text }]);
@@ -32,13 +32,11 @@ const OPERATIONS = [
 const numbers = (text) => text.split(",").map(Number);
 
 exitOnSignals();
-const wire = join(folder(), "wire");
-await run(["cc", "-O2", "-o", wire, join(import.meta.dirname, "wire.c")]);
 
 /** Starts a fleet and its players in a private network. */
 async function startFleet(side, count) {
   const node = [join(import.meta.dirname, "../../cluster-tests/rig/network"), "enter", process.execPath];
-  const settings = { side, count, wire, before: given.before };
+  const settings = { side, count, before: given.before };
   const options = { node, env: { TMPDIR: folder() }, showsErrors: true };
   const fleet = new Script(new URL("matchmaking-fleet.mjs", import.meta.url), settings, options);
   await fleet.ready;

@@ -3,14 +3,16 @@
 #   play, oldest                           presence.mjs, on the newest and on the first version of each line
 #   port                                   port.mjs and death.mjs, with RedisPresence at the Redis ports of three nodes
 #   deploy, kill, kill-apart, freeze, cut  moving-load.mjs, with --rounds and --rooms
+#   concurrent                             compare/concurrent/rounds.mjs, the seeded comparison with many players at once
 #   shapes                                 bindings/node/test/shapes
-#   play-cost, reliable-cost, matchmaking  the benchmarks in benches/play and benches/matchmaking
+#   play-cost, reliable-cost               the benchmarks in benches/play
+#   matchmaking, rush                      those in benches/matchmaking
 #   browser                                `compat demo`, in which a player in Chromium plays through a deploy
 # Invariant: what cannot be installed or started fails; the redis-server beside which things are measured is the test's own.
 options="[--redis] [--line 0.18|0.17|0.16|0.15|CORE+TRANSPORT]... [--rounds N] [--rooms N]
   [port|play|counts|seats|seats-faults|oldest|tools|death|reload|overload|moves|shapes|deploys|stalls|browser|deploy|kill|kill-apart|freeze|cut|saving|recreate|upgrade]...
-  [compare [-- --seeds N|FIRST-LAST]] [edits [-- OPTION...]] [waiting [-- SEED]] [play-cost [-- FLEET/GAME[:ROOMS]...]] [crashes [-- kill|container|cut [chromium]]] [reliable-cost]
-  [matchmaking [-- OPTION...]] [moves|deploys|stalls|tools [-- PART_OF_A_NAME]]"
+  [compare|concurrent [-- --seeds N|FIRST-LAST]] [edits [-- OPTION...]] [waiting [-- SEED]] [play-cost [-- FLEET/GAME[:ROOMS]...]] [crashes [-- kill|container|cut [chromium]]] [reliable-cost]
+  [matchmaking|rush [-- OPTION...]] [moves|deploys|stalls|tools [-- PART_OF_A_NAME]]"
 
 words=() lines=() place=embedded rounds=2 rooms= wrapper=()
 while (($#)); do
@@ -19,9 +21,9 @@ while (($#)); do
     --line) lines+=("${2:?$options}") && shift ;;
     --rounds) rounds=${2:?$options} && shift ;;
     --rooms) rooms=${2:?$options} && shift ;;
-    port | play | counts | seats | seats-faults | oldest | tools | compare | death | reload | overload) words+=("$1") ;;
+    port | play | counts | seats | seats-faults | oldest | tools | compare | concurrent | death | reload | overload) words+=("$1") ;;
     moves | shapes | deploys | stalls | browser | deploy | kill | kill-apart | freeze | cut | saving) words+=("$1") ;;
-    edits | recreate | upgrade | waiting | play-cost | crashes | reliable-cost | matchmaking) words+=("$1") ;;
+    edits | recreate | upgrade | waiting | play-cost | crashes | reliable-cost | matchmaking | rush) words+=("$1") ;;
     --) shift && break ;;
     *) usage "$options" ;;
   esac
@@ -99,7 +101,7 @@ for word in "${words[@]}"; do
       [[ $word == crashes ]] || word=$benches/play/$word
       run "$newest" $((300 + 200 * rounds)) "$word.mjs" "$rounds" "$@"
       ;;
-    matchmaking) run "$newest" 7200 $benches/matchmaking/matchmaking.mjs --rounds "$rounds" "$@" ;;
+    matchmaking | rush) run "$newest" 7200 "$benches/matchmaking/$word.mjs" --rounds "$rounds" "$@" ;;
     saving) run "$newest" 200 saving.mjs ;;
     play) for line in "${lines[@]}"; do run "$line" 300 presence.mjs "$place"; done ;;
     # Each transport of 0.18 on npm needs a later core, and 0.17.1 does not load with its own dependencies.
@@ -110,6 +112,10 @@ for word in "${words[@]}"; do
       for line in "${lines[@]}"; do
         [[ $place == redis ]] || run "$line" 1800 compare.mjs "$manual" "$@"
       done
+      ;;
+    concurrent)
+      wrapper=("$here/rig/network" enter)
+      for line in "${lines[@]}"; do [[ $line == 0.15* ]] || run "$line" 3600 compare/concurrent/rounds.mjs "$place" "$@"; done
       ;;
     death) run "$newest" 500 death.mjs "$place" ;;
     reload) [[ $place == redis ]] || run "$newest" 300 reload.mjs ;;

@@ -8,17 +8,18 @@
 // | `side`, `actions`, `outcome` | one process: makes a call, and describes its result |
 // | `reference`, `differences` | what may differ |
 // | `fixed`, `cases`, `talk` | the fixed cases, which cover time and the order of calls |
+// | `concurrent/` | the seeds in which many players act at once, which have their own command |
 import { parseArgs } from "node:util";
 import { checkManual } from "./compare/differences.mjs";
 import { compareFixedCases } from "./compare/fixed.mjs";
 import { compareSeeds } from "./compare/seeded.mjs";
+import { parseSeeds } from "./compare/values.mjs";
 
 const { values, positionals } = parseArgs({ options: { seeds: { type: "string" } }, allowPositionals: true });
-const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? "1-300") ?? [];
-if (!(Number(first) <= Number(last))) throw new Error("--seeds takes one seed, or a range such as 1-2000");
+const [first, last] = parseSeeds(values.seeds ?? "1-300");
 checkManual(positionals[0]);
 
-const results = [await compareSeeds(Number(first), Number(last))];
+const results = [await compareSeeds(first, last)];
 if (!values.seeds && process.env.QUORATE_TEST_COLYSEUS >= "0.18") results.push(await compareFixedCases());
 const [passed, failed] = ["passed", "failed"].map((name) => results.reduce((sum, result) => sum + result[name], 0));
 console.log(`${passed} passed, ${failed} failed`);

@@ -1,6 +1,13 @@
 // The values from which the seeded comparison draws ids, keys, filters, metadata and messages, and its random source.
 // Invariant: each process draws equal values from the same seed, so no value ever has to be sent between them.
 
+/** Returns the first and the last seed of the option `--seeds`. */
+export function parseSeeds(text) {
+  const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(text) ?? [];
+  if (!(Number(first) <= Number(last))) throw new Error("--seeds takes one seed, or a range such as 1-2000");
+  return [Number(first), Number(last)];
+}
+
 /** Returns a random source that depends only on `seed`. */
 export function randomSource(seed) {
   let state = Math.imul(seed, 0x9e3779b1);
