@@ -41,7 +41,11 @@ async function checkListings(play, rooms, lobby) {
     return isDeepStrictEqual(new Map(rows.map(({ roomId, clients }) => [roomId, clients])), held);
   };
   const example = `${rooms.length} rooms`;
-  play.expectBeyondRedis(await poll(play.fleet.isRedis ? 0 : CATCH_UP_MS, isListed), "the listings show the seats", example);
+  play.expectBeyondRedis(
+    await poll(play.fleet.isRedis ? 0 : CATCH_UP_MS, isListed),
+    "the listings show the seats",
+    example,
+  );
   if (!lobby || !play.game.isListed) return;
   const open = rooms.filter(({ seated, maxClients }) => seated.length < maxClients);
   const isShown = () => open.every(({ roomId }) => lobby.shown.has(roomId));
@@ -79,7 +83,9 @@ function report({ seed, game, round, victims, fleet, findings }) {
   const hit = victims.map(({ index }) => index).join(" and ");
   const fault = round.fault ? `${round.fault} of ${hit} for ${round.lastsMs} ms` : "no fault";
   for (const [promise, example] of findings) console.log(`FAILED  seed ${seed}: ${promise}: ${example}`);
-  console.log(`        ${fault}, round trip ${round.roundTripMs} ms, ${JSON.stringify({ ...fleet.settings, ...game })}`);
+  console.log(
+    `        ${fault}, round trip ${round.roundTripMs} ms, ${JSON.stringify({ ...fleet.settings, ...game })}`,
+  );
 }
 
 const { values, positionals } = parseArgs({ options: { seeds: { type: "string" } }, allowPositionals: true });

@@ -30,7 +30,10 @@ function party(play) {
   // Colyseus makes the friends of a host who has failed wait for the whole lock.
   if (fleet.isRedis && lockSeconds > 10) delete first.fails;
   const [entrance, spreadMs] = [random.pick(play.healthy), random.pick([1, 20, 200])];
-  const friends = range(size).map(() => [random.chance(0.5) ? entrance : random.pick(play.healthy), random.below(spreadMs)]);
+  const friends = range(size).map(() => [
+    random.chance(0.5) ? entrance : random.pick(play.healthy),
+    random.below(spreadMs),
+  ]);
   return {
     async act() {
       const begin = performance.now();
