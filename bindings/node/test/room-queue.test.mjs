@@ -27,14 +27,16 @@ async function crowd(count, make) {
   return { rooms, peak };
 }
 
-test("players share a room after creations that have served nobody else", async () => {
+test("players share a room whatever the two creations before it have given", async () => {
   const fail = () => Promise.reject(new Error("no database"));
   const slowly = (then) => () => sleep(PATIENCE_MS * 0.6).then(then);
-  for (const odd of [[slowly(fail)], [fail, slowly(fail)], [slowly(() => 0)], [() => 1]])
-    assert.equal((await crowd(9, (at) => (odd[at] ?? (() => 100))())).rooms, odd.length + 1);
+  const odd = [fail, () => 0, () => 1, () => 2].flatMap((make) => [make, slowly(make)]);
+  const pairs = odd.flatMap((first) => odd.map((second) => [first, second]));
+  const results = await Promise.all(pairs.map((pair) => crowd(12, (at) => (pair[at] ?? (() => 100))())));
+  assert.deepEqual(new Set(results.map(({ rooms }) => rooms)), new Set([3]));
 });
 
 test("a crowd gets its rooms at once, and no more than it fills", async () => {
-  assert.deepEqual(await crowd(40, () => 4), { rooms: 10, peak: 9 });
+  assert.deepEqual(await crowd(40, () => 4), { rooms: 10, peak: 7 });
   assert.deepEqual(await crowd(40, () => 0), { rooms: 40, peak: 37 });
 });

@@ -135,7 +135,8 @@ await check("a crowd does not wait for slow rooms one after the other", async ()
   );
   await Promise.all(answers);
   const peaks = await askAll("mostCreations");
-  assert.ok(peaks.reduce((sum, count) => sum + count) >= 39, `only ${peaks} rooms were created at once`);
+  // As in Colyseus, the first three creations take turns.
+  assert.ok(peaks.reduce((sum, count) => sum + count) >= 37, `only ${peaks} rooms were created at once`);
 });
 
 await check("the player of `create` gets a seat before those who search", async () => {

@@ -1,23 +1,21 @@
 // The joins of one process that wait for a room of one filter. They share one search and one attempt at the lock, and
 // each room goes to as many of them as it has seats.
 //
-// The lock lets the fleet create one room at a time, so that players of several processes meet in it. A room that the
-// joins of this queue fill by themselves needs no lock. So a crowd gets as many rooms at once as it would fill if each
-// were the largest that this queue has seen. A creation that fails, or serves only its own player, shows no such size:
-// the next player then tries alone, for all who wait.
+// The lock lets the fleet create one room at a time, so that players of several processes meet in it. The joins of a
+// queue take turns in the same way, because one room shows nothing about the next: it may fail, or be private, or have
+// a size that only its creator has asked for.
+//
+// Colyseus lets three creations take turns, and then gives each player who still waits a room of their own. From the
+// same point on, the queue creates rooms at once too, but only as many as its joins fill.
 //
 // Invariant: a room is created only after a current read has found none.
 "use strict";
 
 const { AsyncResource } = require("node:async_hooks");
-const { performance } = require("node:perf_hooks");
 const { clearTimeout, setTimeout } = require("node:timers");
 
-/**
- * After so many creations in a row that have served nobody else, as when `onCreate` makes rooms private, the joins stop
- * taking turns. Colyseus gives as many a turn of their own.
- */
-const UNSHARED_MAX = 3;
+/** How many creations must have ended and left joins waiting, before rooms are created at once. */
+const TURNS = 3;
 
 /** @typedef {import("./seating.cjs").Join} Join */
 /**
@@ -47,9 +45,10 @@ class RoomQueue {
   /** @type {Waiter[]} */
   #waiting = [];
   #isRunning = false;
-  /** The seats of the largest room that players could share, or 0 before the first. */
-  #largest = 0;
-  #unshared = 0;
+  /** How many creations have ended since the queue was last empty. */
+  #turns = 0;
+  /** The seats of the largest room that the joins could share. */
+  #largest = 1;
   /** The last room whose seats have all been offered. Its listing may not show that yet. @type {string[]} */
   #filled = [];
 
@@ -85,12 +84,9 @@ class RoomQueue {
     const [{ join }] = this.#waiting;
     const found = await this.steps.seekOrLock(join, [...join.refused, ...this.#filled.splice(0)]);
     if (found.isUnsupported) return this.#waiting.splice(0).forEach(({ resolve }) => resolve(found));
-    if (found.row) {
-      this.#noteSeats(seatsOf(found.row));
-      return this.#offer(found.row, seatsOf(found.row), found.isCurrent ? asking : undefined);
-    }
-    const seats = this.#unshared >= UNSHARED_MAX ? 1 : this.#largest || Infinity;
-    const creators = this.#waiting.splice(0, Math.max(1, Math.floor(this.#waiting.length / seats)));
+    if (found.row) return this.#offer(found.row, seatsOf(found.row), found.isCurrent ? asking : undefined);
+    const count = this.#turns < TURNS ? 1 : Math.floor(this.#waiting.length / this.#largest);
+    const creators = this.#waiting.splice(0, Math.max(1, count));
     await Promise.all(creators.map((waiter, at) => this.#start(waiter, { ...found, holdsLock: at === 0 })));
   }
 
@@ -109,30 +105,20 @@ class RoomQueue {
 
   /** @param {Waiter} creator @param {Found} found */
   async #create({ join, resolve, reject, context }, found) {
-    const begin = performance.now();
     try {
       const { row, fits } = await context.runInAsyncScope(() => this.steps.create(join, found));
       resolve({ row, isCreator: true });
-      if (!fits) return void this.#unshared++;
-      const seats = seatsOf(row);
-      this.#noteSeats(seats);
-      // After a slow room for one player, the others have waited for as long as Colyseus would let them.
-      if (seats === 1) this.#unshared += performance.now() - begin > this.patienceMs / 2 ? UNSHARED_MAX : 1;
-      this.#offer(row, seats - 1);
+      if (fits) this.#offer(row, seatsOf(row) - 1);
     } catch (error) {
       reject(error);
-      this.#unshared++;
     }
-  }
-
-  /** @param {number} seats those of a room that the joins can find */
-  #noteSeats(seats) {
-    if (seats > 1) [this.#largest, this.#unshared] = [Math.max(this.#largest, seats), 0];
+    this.#turns++;
   }
 
   /** @param {any} row @param {number} seats @param {Set<Waiter>} [current] those for whom the row is current */
   #offer(row, seats, current) {
     const roomId = String(row.roomId);
+    this.#largest = Math.max(this.#largest, seatsOf(row));
     const takers = this.#take(seats, ({ join }) => !join.refused.includes(roomId));
     for (const waiter of takers) waiter.resolve({ row, isCurrent: current?.has(waiter) });
     if (takers.length === seats && this.#waiting.length > 0) this.#filled.push(roomId);
