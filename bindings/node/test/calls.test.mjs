@@ -68,7 +68,7 @@ test("a call is answered if its link has closed before the introduction was read
   const calls = new Calls({ handle, subscriptions }, (_, [, id]) => calls.takePublication(`ipc:${id}`, [0, "pong"]));
   calls.start("own");
   const [{ linkId }] = await until("the introduction", () => written[0]);
-  calls.takeMessage("p:own", ["quorate:repeat", "a", [linkId, 1, "$room", ["ping", "a", []], null, true]]);
+  calls.takeMessage("p:own", ["quorate:repeat", "a", [linkId, 1, "$room", ["ping", "a", []], null]]);
   assert.deepEqual(published, [["ipc:a", ["quorate:answer", { reply: [0, "pong"] }]]]);
 });
 

@@ -1,27 +1,25 @@
-// Sends Colyseus' reservations of seats, and its calls to processes, over a link, as one frame each way.
+// Sends the calls of joins over a link, as one frame each way. They reserve a seat, or create a room for `joinOrCreate`.
 //
 // Colyseus subscribes to a new topic for each reply, and publishes the call. If the process of the target is known and
-// has a link, neither reaches the node. All other calls are published as usual.
+// has a link, neither reaches the node. A room's process is known only right after a search has named it. Later, another
+// process may have a room with that id, and the former one may be unable to say so.
 //
-// A room's process is known only right after a search has named it. Later, another process may have a room with that id,
-// and the former one may be unable to say so. That is why the game's own calls to rooms are always published.
+// A frame could overtake a published message, or be overtaken by one. The calls of joins need no order with messages. All
+// other calls do, so they are published as usual.
 //
 // If a link closes, its unanswered calls are *repeated* as published messages. The node then fails them at once if the
 // process is dead. A process that is alive recognizes a repeat by its link and number, and publishes the reply.
-//
-// A frame could overtake a published message, or be overtaken by one. So the game's calls to processes, as in
-// `createRoom`, use links only between processes that publish nothing else, and a process closes the links with such
-// calls before it publishes. The steps of joins need no order with messages.
 //
 // A cut or a blocked process can delay a call until Colyseus has given it up. Its seat or its room would be for nobody.
 // So such calls carry the time of their start, and a late one runs only if its caller still listens for the reply.
 // Clocks that differ thus cost a round trip, and never a call.
 //
 // Links (`links.cjs`) spare a call the subscription for its reply, and the detour through the gateways of light nodes.
-// The price is a byte stream for each pair of processes, so a fleet of more than 32 nodes has none. Other subscribers
-// of a room's channel also miss its reservations.
+// The node's own requests take that detour too, which is up to three round trips instead of one. The price of links is
+// a byte stream for each pair of processes, so a fleet of more than 32 nodes has none. Other subscribers of a room's
+// channel also miss its reservations.
 //
-// Invariants: a call runs at most once. A frame leaves after the earlier writes and subscriptions of its presence.
+// Invariants: a call runs at most once. A frame leaves after the earlier writes of its presence.
 "use strict";
 
 const { nextTick } = require("node:process");
@@ -39,7 +37,7 @@ const {
 const { FRAME_MAX, Links } = require("./links.cjs");
 
 /** The kinds of frames. */
-const [CALL, ANSWER, DONE, PUBLISHES] = [0, 1, 2, 3];
+const [CALL, ANSWER, DONE] = [0, 1, 2];
 /** The method of a repeated call, and the code of its reply. */
 const [REPEAT, REPEAT_ANSWER] = ["quorate:repeat", "quorate:answer"];
 /** How long a closed link's answers are kept for repeats. A later repeat fails like a call that has timed out. */
@@ -89,15 +87,14 @@ const seemsLate = (data, clockOffsetMs = 0) =>
  * @property {string} replyTopic the topic on which Colyseus listens
  * @property {string} [stamp] what is appended to the request id, and so to the reply's topic
  * @property {boolean} [isSubscribed]
- * @property {boolean} [isOrdered]
  * @property {Step} [step]
  * @property {{ link: Link, number: number, topic: string, message: string, text: string }} [route]
  */
 /**
  * A call of another process.
  *
- * @typedef {{ link?: Link, number: number, replyTopic: string, isOrdered: boolean, isRepeated: boolean,
- *   details?: () => any, answer?: string }} Incoming
+ * @typedef {{ link?: Link, number: number, replyTopic: string, isRepeated: boolean, details?: () => any,
+ *   answer?: string }} Incoming
  */
 
 /** The calls on one link. */
@@ -133,15 +130,6 @@ class Calls {
   #owners = new Map();
   /** The reply topics of Colyseus' own published calls that run here. @type {Set<string>} */
   #ownReplies = new Set();
-  /** The game's calls that were published, and have no reply yet. @type {Set<Outgoing>} */
-  #published = new Set();
-  /** The game's calls that are on open links. @type {Set<Outgoing>} */
-  #ordered = new Set();
-  /** The game's subscriptions that are not in effect yet. @type {Set<Promise<unknown>>} */
-  #subscribing = new Set();
-  #hasPublished = false;
-  /** The links to processes that publish messages of the game. @type {Set<string>} */
-  #publishers = new Set();
   /** Resolves when the frames that wait for writes have been sent. @type {Promise<unknown> | undefined} */
   #held;
 
@@ -184,13 +172,6 @@ class Calls {
     this.stop();
   }
 
-  /** Notes a subscription of the game. A later call may cause a message to it. @param {Promise<unknown>} subscribed */
-  noteSubscription(subscribed) {
-    const end = () => this.#subscribing.delete(subscribed);
-    this.#subscribing.add(subscribed);
-    subscribed.then(end, end);
-  }
-
   /** Notes which process has a room, for a reservation that follows at once. @param {{ roomId?: unknown, processId?: unknown }} row */
   noteOwner({ roomId, processId }) {
     if (!this.#links || typeof processId !== "string") return;
@@ -215,7 +196,6 @@ class Calls {
     const call = this.#outgoing.get(topic);
     if (!call) return false;
     this.#outgoing.delete(topic);
-    this.#published.delete(call);
     this.#endRoute(call, 0);
     if (!call.isSubscribed || !call.stamp) return !call.isSubscribed;
     this.#presence.handle.unsubscribe(topic + call.stamp).catch(() => {});
@@ -229,12 +209,7 @@ class Calls {
     const call = isCall(data) ? this.#outgoing.get(replyTopicOf(data)) : undefined;
     // `defineServer` sends a reservation again while the room's process is stopped.
     if (call?.route) return (call.route.link.isOpen || this.#repeat(call), true);
-    if (call) return this.#send(call, topic, data);
-    if (!this.#hasPublished && !UNORDERED_TOPICS.test(topic)) {
-      this.#hasPublished = true;
-      this.#closeOrderedLinks();
-    }
-    return false;
+    return call !== undefined && this.#send(call, topic, data);
   }
 
   /** Returns whether a message that is being published must follow earlier changes of listings. @param {string} topic @param {unknown} data */
@@ -275,58 +250,40 @@ class Calls {
     );
   }
 
-  /** Whether frames could pass messages of this process. */
-  get #hasMessages() {
-    return this.#hasPublished || this.#published.size > 0;
-  }
-
   /** Sends a call. Returns false if it must be published as it is. @param {Outgoing} call @param {string} topic @param {any[]} data */
   #send(call, topic, data) {
-    if (takesPlace(data)) call.stamp ??= `@${Date.now()}`;
-    const message = JSON.stringify(call.stamp ? data.with(1, data[1] + call.stamp) : data);
-    const step = (call.step ??= this.joins?.stepOf(topic, data));
-    call.isOrdered = !step && reservationIdOf(data) === undefined;
-    const processId = String(topic).startsWith("p:")
-      ? topic.slice(2)
-      : call.isOrdered
-        ? undefined
-        : this.#owners.get(topic);
-    const link = processId === undefined || call.isSubscribed ? undefined : this.#links?.to(processId);
-    const text = `${JSON.stringify(topic)},${message},${JSON.stringify(step?.request ?? null)},${call.isOrdered}`;
-    const isOutOfOrder = call.isOrdered && (this.#hasMessages || this.#publishers.has(String(processId)));
-    if (!link || isOutOfOrder || text.length > FRAME_MAX / 2) {
-      if (step?.needsLink) return (this.#settle(call, { isUnsent: true }), true);
-      this.#prepareToPublish(call);
-      if (call.stamp) this.#publish(topic, message);
-      return call.stamp !== undefined;
+    if (!takesPlace(data)) {
+      this.#subscribe(call);
+      return false;
     }
-    const traffic = this.#trafficOf(link);
-    const number = ++traffic.lastSent;
-    call.route = { link, number, topic, message, text };
-    traffic.outgoing.set(number, call);
-    if (call.isOrdered) this.#ordered.add(call);
-    this.#afterWrites(call.isOrdered, () => link.send(`[${CALL},[${this.#takeDone(traffic)}],${number},${text}]`));
+    call.stamp ??= `@${Date.now()}`;
+    const message = JSON.stringify(data.with(1, data[1] + call.stamp));
+    const step = (call.step ??= this.joins?.stepOf(topic, data));
+    const isOfJoin = step !== undefined || reservationIdOf(data) !== undefined;
+    const processId = topic.startsWith("p:") ? topic.slice(2) : this.#owners.get(topic);
+    const link = isOfJoin && processId !== undefined && !call.isSubscribed && this.#links?.to(processId);
+    const text = `${JSON.stringify(topic)},${message},${JSON.stringify(step?.request ?? null)}`;
+    if (link && text.length <= FRAME_MAX / 2) {
+      const traffic = this.#trafficOf(link);
+      const number = ++traffic.lastSent;
+      call.route = { link, number, topic, message, text };
+      traffic.outgoing.set(number, call);
+      this.#afterWrites(() => link.send(`[${CALL},[${this.#takeDone(traffic)}],${number},${text}]`));
+    } else if (step?.needsLink) {
+      this.#settle(call, { isUnsent: true });
+    } else {
+      this.#subscribe(call);
+      this.#publish(topic, message);
+    }
     return true;
   }
 
   /** @param {Outgoing} call */
-  #prepareToPublish(call) {
-    if (call.isOrdered) this.#closeOrderedLinks();
-    this.#subscribe(call);
-  }
-
-  /** @param {Outgoing} call */
   #subscribe(call) {
-    if (call.isOrdered) this.#published.add(call);
     if (call.isSubscribed) return;
     call.isSubscribed = true;
     // The node handles this before the call, so nothing needs to wait for it. If it fails, so does the call.
     this.#presence.handle.subscribe(call.replyTopic + (call.stamp ?? "")).catch(() => {});
-  }
-
-  /** Makes the game's calls that are on links continue as messages, ahead of the next one. */
-  #closeOrderedLinks() {
-    for (const { route } of this.#ordered) route?.link.close();
   }
 
   /** @param {Link} link */
@@ -340,7 +297,6 @@ class Calls {
     if (!call.route?.link.peer) return;
     const { number, text } = call.route;
     const { linkId, processId } = call.route.link.peer;
-    this.#ordered.delete(call);
     this.#subscribe(call);
     const requestId = JSON.stringify(call.replyTopic.slice("ipc:".length) + (call.stamp ?? ""));
     this.#publish(`p:${processId}`, `["${REPEAT}",${requestId},[${JSON.stringify(linkId)},${number},${text}]]`);
@@ -364,7 +320,7 @@ class Calls {
     if (!route) return;
     // The room is not in that process, but another one may have a room with its id.
     this.#owners.delete(route.topic);
-    this.#prepareToPublish(call);
+    this.#subscribe(call);
     this.#publish(route.topic, route.message);
   }
 
@@ -373,7 +329,6 @@ class Calls {
     if (!call.route) return;
     const { link, number } = call.route;
     call.route = undefined;
-    this.#ordered.delete(call);
     const traffic = this.#traffic.get(String(link.id));
     if (!traffic) return;
     traffic.outgoing.delete(number);
@@ -404,17 +359,11 @@ class Calls {
     if (!isRunning && !traffic?.outgoing.size) link.close();
   }
 
-  /**
-   * Runs `send` after the presence's writes, and after the earlier frames that wait for those.
-   *
-   * @param {boolean} isOrdered whether the frame also waits for subscriptions
-   * @param {() => void} send
-   */
-  #afterWrites(isOrdered, send) {
+  /** Runs `send` after the presence's writes, and after the earlier frames that wait for those. @param {() => void} send */
+  #afterWrites(send) {
     const written = this.#presence.handle.awaitWrites();
-    const subscribed = isOrdered ? [...this.#subscribing] : [];
-    if (!written && !this.#held && subscribed.length === 0) return send();
-    const held = Promise.allSettled([this.#held, written, ...subscribed]).then(() => {
+    if (!written && !this.#held) return send();
+    const held = Promise.allSettled([this.#held, written]).then(() => {
       if (this.#held === held) this.#held = undefined;
       send();
     });
@@ -424,7 +373,6 @@ class Calls {
   /** @param {Link} link @param {any[]} frame */
   #handleFrame(link, [kind, ...words]) {
     const traffic = this.#trafficOf(link);
-    if (kind === PUBLISHES) return void this.#publishers.add(String(link.peer?.processId));
     if (kind === ANSWER) {
       const call = traffic.outgoing.get(words[0]);
       return void (call && this.#settle(call, words[1] ?? {}, Number(words[2])));
@@ -456,11 +404,11 @@ class Calls {
   }
 
   /** @param {Link | undefined} link undefined for a repeat @param {Traffic} traffic @param {any[]} call */
-  #serve(link, traffic, [number, topic, message, request, isOrdered]) {
+  #serve(link, traffic, [number, topic, message, request]) {
     if (!(number > traffic.lastReceived) || typeof topic !== "string" || !isCall(message)) return;
     traffic.lastReceived = number;
     /** @type {Incoming} */
-    const incoming = { link, number, replyTopic: replyTopicOf(message), isOrdered, isRepeated: !link };
+    const incoming = { link, number, replyTopic: replyTopicOf(message), isRepeated: !link };
     traffic.incoming.set(number, incoming);
     const refuse = () => this.#answer(incoming, {});
     const run = (/** @type {(() => any) | undefined} */ details) => {
@@ -489,12 +437,11 @@ class Calls {
   }
 
   /** @param {Incoming} incoming */
-  #sendAnswer({ link, number, replyTopic, isOrdered, isRepeated, answer = "" }) {
+  #sendAnswer({ link, number, replyTopic, isRepeated, answer = "" }) {
     if (isRepeated || !link) return this.#publish(replyTopic, `["${REPEAT_ANSWER}",${answer}]`);
-    this.#afterWrites(isOrdered, () => {
-      if (isOrdered && this.#hasPublished) link.send(`[${PUBLISHES}]`);
+    this.#afterWrites(() => {
       // The caller then repeats the call, and the answer is published.
-      if ((isOrdered && this.#hasMessages) || answer.length > FRAME_MAX / 2) return link.close();
+      if (answer.length > FRAME_MAX / 2) return link.close();
       link.send(`[${ANSWER},${number},${answer},${answer.length}]`);
       this.#closeIfUnused(link);
     });

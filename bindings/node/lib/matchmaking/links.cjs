@@ -1,6 +1,6 @@
 // Byte streams between the Colyseus processes of a fleet, on which calls skip the gateways and the subscriptions that a
-// published message needs. A process opens them when it begins to listen. A node that runs no Colyseus, or an earlier
-// release, refuses.
+// published message needs. A process opens them when it begins to listen. A node that runs no Colyseus, or that has
+// another protocol, refuses.
 //
 // Each frame is a line of JSON, and the first in each direction introduces its process. Invariant: the frames of a link
 // arrive in order, and none is missing unless the link has closed.
@@ -12,7 +12,7 @@ const { StringDecoder } = require("node:string_decoder");
 const { ask, follow } = require("../client/claim.cjs");
 
 /** The prefix gives a stream a window of 4 MiB. A link closes if its peer falls behind by more. */
-const SERVICE = "quorate:wide:colyseus-calls";
+const SERVICE = "quorate:wide:colyseus-joins";
 /** The links grow with the square of the fleet, so a larger fleet opens none. */
 const NODES_MAX = 32;
 /** The longest frame, in characters. */
@@ -20,7 +20,7 @@ const FRAME_MAX = 64 * 1024;
 /** How long after dialling a process waits before it asks the nodes without a link again. */
 const REDIAL_MS = 5_000;
 
-/** @typedef {{ linkId: string, processId: string, checksSeats: boolean, sentAt?: number }} Hello */
+/** @typedef {{ linkId: string, processId: string, checksSeats: boolean, sentAt: number }} Hello */
 /** @typedef {{ onFrame: (link: Link, frame: any[]) => void, onClose: (link: Link) => void }} Listener */
 
 class Link {
@@ -101,7 +101,7 @@ class Links {
   #endListening;
   #isStopped = false;
 
-  /** @param {any} handle @param {Omit<Hello, "linkId">} self @param {Listener} listener */
+  /** @param {any} handle @param {Omit<Hello, "linkId" | "sentAt">} self @param {Listener} listener */
   constructor(handle, self, listener) {
     this.handle = handle;
     this.self = self;
@@ -163,7 +163,7 @@ class Links {
           return link.close();
         link.peer = peer;
         link.id ??= peer.linkId;
-        if (typeof peer.sentAt === "number") link.clockOffsetMs = Date.now() - peer.sentAt;
+        link.clockOffsetMs = Date.now() - peer.sentAt;
         if (!this.#byProcess.has(peer.processId)) this.#byProcess.set(peer.processId, link);
         if (!linkId) introduce(peer.linkId);
       },
