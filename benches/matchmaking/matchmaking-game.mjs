@@ -1,4 +1,4 @@
-// One Colyseus process with plain rooms, which matchmaking-fleet.mjs starts.
+// One Colyseus process with plain rooms, which matchmaking-fleet.mjs and rush.mjs start.
 import "../../cluster-tests/rig/answer.mjs";
 
 // Otherwise Colyseus may take the parent for PM2. The module above has kept the function.
@@ -10,8 +10,17 @@ const { at, count } = place;
 /** The ticks of rooms would drown what is measured. */
 const PATCH_RATE = 3_600_000;
 
+/** How many seats this process has given, and the most CPU time that one turn of its event loop has taken. */
+const seen = { reserved: 0, turnMs: 0 };
+
 class Table extends Room {
   maxClients = 1000;
+
+  async _reserveSeat(...words) {
+    const isReserved = await super._reserveSeat(...words);
+    if (isReserved) seen.reserved++;
+    return isReserved;
+  }
 
   onCreate({ stays }) {
     this.autoDispose = !stays;
@@ -48,6 +57,18 @@ await serve(server, {
   async open() {
     for (const name of ["table", "listed"]) await matchMaker.handleCreateRoom(name, { map: `m${at}`, stays: true });
   },
+  async openMany(name, rooms) {
+    for (let left = rooms; left > 0; left--) await matchMaker.handleCreateRoom(name, { map: "rush", stays: true });
+  },
+  watchTurns() {
+    let last = process.threadCpuUsage();
+    setInterval(() => {
+      const { user, system } = process.threadCpuUsage(last);
+      seen.turnMs = Math.max(seen.turnMs, (user + system) / 1000);
+      last = process.threadCpuUsage();
+    }, 1);
+  },
+  report: () => seen,
   /** Lists this process' share of so many further rooms, which no search finds. */
   async list(total) {
     const { driver } = matchMaker;

@@ -49,6 +49,9 @@ function noteDriver(handle) {
   drivers.get(handle.shared).set(handle.namespace.tag, handle);
 }
 
+/** Returns whether a driver uses the node of a handle. */
+const hasDriver = (handle) => drivers.has(handle.shared);
+
 class Lobby {
   constructor(presence) {
     this.presence = presence;
@@ -219,5 +222,6 @@ class Lobby {
 
 exports.Lobby = Lobby;
 exports.LOBBY = LOBBY;
+exports.hasDriver = hasDriver;
 exports.noteDriver = noteDriver;
 exports.noteRemoval = noteRemoval;

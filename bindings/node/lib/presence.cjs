@@ -10,11 +10,11 @@ const { isOutage, warnOfWrite } = require("./client/bookkeeping.cjs");
 const { QuorateError } = require("./error.cjs");
 const { INTERNAL, PATIENT } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
-const { Lobby, LOBBY } = require("./lobby.cjs");
+const { hasDriver, Lobby, LOBBY } = require("./lobby.cjs");
 const { LostMessages } = require("./matchmaking/lost-messages.cjs");
 const { Calls } = require("./matchmaking/calls.cjs");
 const { Seating } = require("./matchmaking/seating.cjs");
-const { JoinInternals } = require("./internals/colyseus/joins.cjs");
+const { JoinInternals, warnOfOwnSteps } = require("./internals/colyseus/joins.cjs");
 const { isCallListener, isJoinStep } = require("./internals/colyseus/ipc.cjs");
 const { isCalledByColyseus, isChoosingProcess, lineInUse, loadColyseus, meetColyseus, throwWithStatus } = require("./internals/colyseus/matchmaker.cjs");
 const { Phases } = require("./matchmaking/outage-retries.cjs");
@@ -105,7 +105,10 @@ function startMatchmaking(presence, processId, modules) {
   const internals = isOurs && JoinInternals.of(modules);
   const seating = internals ? new Seating(internals, presence, driver) : undefined;
   presence.calls.start(processId, seating);
-  if (seating && presence.calls.isActive) driver.handle.seating = seating;
+  if (!presence.calls.isActive) return;
+  if (seating) driver.handle.seating = seating;
+  if (isOurs || !hasDriver(presence.handle) || isOfLine15(presence)) return;
+  warnOfOwnSteps("joins", inUse ? "the game has wrapped its presence or its driver" : "a bundler or a loader has hidden the code of Colyseus");
 }
 
 /** Calls the listeners of a topic. */
@@ -156,9 +159,7 @@ class ClusterPresence extends Leaderboard {
     const isOfRoom = this.calls.isActive && isCallListener(callback);
     // The join for which a room was created calls it over a link, and need not wait until messages reach it.
     if (isOfRoom && this.calls.joins?.newRooms.isOrdered(topic.slice(1)) && this.handle.trySetSubscribed(topic, true)) return this;
-    const subscribed = this.handle.subscribe(topic);
-    if (!isOfRoom) this.calls.noteSubscription(subscribed);
-    await subscribed;
+    await this.handle.subscribe(topic);
     return this;
   }
 

@@ -52,8 +52,9 @@ export type WarningCode =
    */
   | "QUORATE_SECOND_NODE"
   /**
-   * Joins work, but take Colyseus' own steps, which need more round trips. Either the game has changed how Colyseus
-   * finds a room, or this release of quorate does not know your Colyseus. In the second case, upgrade quorate.
+   * Joins work, but take Colyseus' own steps, which need more round trips. The game has changed how Colyseus finds a
+   * room, or has wrapped the presence or the driver. Or Colyseus is in a bundle: mark it as external. Or this release
+   * of quorate does not know your Colyseus: upgrade quorate.
    */
   | "QUORATE_SLOWER_JOINS"
   /** A test ignores a fleet or store from a `.env` file. To use it, move it to `.env.test`. */

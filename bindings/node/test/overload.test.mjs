@@ -160,3 +160,14 @@ test("searches that wait for a lock or a blocked process hold up no other filter
     await Promise.all(party);
   }
 });
+
+test("joins that need no I/O let the event loop turn, also when they go on to another room", async () => {
+  const admission = new Admission();
+  let [inTurn, most, isOver] = [0, 0, false];
+  const note = () => (most = Math.max(most, ++inTurn));
+  const join = () => admission.admit(async () => note()).then(() => admission.awaitTurn().then(note));
+  const joins = Promise.all(names(2_000).map(join)).then(() => (isOver = true));
+  while (!isOver) inTurn = await nextTurn(0);
+  await joins;
+  assert.ok(most <= 64, `${most} searches in one turn`);
+});

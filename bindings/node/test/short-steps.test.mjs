@@ -11,7 +11,7 @@ import { COLYSEUS, EXAMPLE } from "./colyseus/games.mjs";
 const PACKAGES = fileURLToPath(new URL("node_modules", EXAMPLE));
 
 /** Runs `code` after a server with the room types "a" and "b" listens. Returns its result, and the warnings. */
-async function inGame(code, { before = "", cwd = EXAMPLE } = {}) {
+async function inGame(code, { before = "", cwd = EXAMPLE, driver = "driver" } = {}) {
   const program = `const { ClusterDriver, ClusterPresence } = await import("quorate");
     const warnings = [];
     process.on("warning", ({ code, message }) => code === "QUORATE_SLOWER_JOINS" && warnings.push(message));
@@ -26,7 +26,7 @@ async function inGame(code, { before = "", cwd = EXAMPLE } = {}) {
       }
     }
     const rooms = { a: defineRoom(Game).filterBy(["code"]), b: defineRoom(Game) };
-    await defineServer({ greet: false, presence, driver, rooms }).listen(0, "127.0.0.1");
+    await defineServer({ greet: false, presence, driver: ${driver}, rooms }).listen(0, "127.0.0.1");
     const optionsOf = ({ roomId }) => matchMaker.getLocalRoomById(roomId).options;
     const result = await (async () => { ${code} })();
     await new Promise(setImmediate);
@@ -71,6 +71,12 @@ test("a room gets its creator's options, whatever the game makes of `getFilterOp
       return optionsOf(await matchMaker.joinOrCreate("a", { rating: 1300 }));`);
     assert.deepEqual([result, warnings.length], [{ rating: 1200 }, 1]);
   }
+});
+
+test("a game that wraps its driver is told that joins take more steps", COLYSEUS, async () => {
+  const driver = `new Proxy({}, { get: (_, name) => driver[name]?.bind?.(driver) })`;
+  const { result, warnings } = await inGame(`return (await matchMaker.joinOrCreate("b")).name;`, { driver });
+  assert.deepEqual([result, warnings.length], ["b", 1]);
 });
 
 test("a step that a patch adds to Colyseus runs", COLYSEUS, async () => {

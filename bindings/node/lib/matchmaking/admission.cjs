@@ -11,6 +11,9 @@
 // overdue while the event loop is idle and no step ends, as with a call to a blocked process. The queued searches may
 // be about to wait for the same thing, so one search of each filter then goes ahead of them.
 //
+// A join into a room of this process needs no I/O, so a crowd could be seated in one turn of the event loop, while no room
+// ticks. So each turn takes only `TURN_SEARCHES_MAX` searches.
+//
 // Node.js accepts one connection in each turn of its event loop. When joins make the turns long, players who have a
 // seat wait in the kernel's accept queue behind those who are still asking for one, until the seat expires. So searches
 // also wait until that queue is empty.
@@ -39,6 +42,7 @@ const TARGET_SEARCHES = 4;
  */
 const DRIFT = 0.002;
 const WINDOW_MIN = 16;
+const TURN_SEARCHES_MAX = 32;
 /** A step is overdue after this multiple of the target latency. */
 const OVERDUE = 2;
 /**
@@ -164,6 +168,10 @@ class Admission {
   #fastest = { ms: 0, at: -Infinity };
   #patienceMs;
   #isTicking = false;
+  /** The searches since the last wait for a turn of the event loop. */
+  #searches = 0;
+  /** Is set while searches must wait for the next turn. @type {Promise<void> | undefined} */
+  #nextTurn;
   /** Once set, `#isNewestFirst` and `#isOverloaded` stay true until `#waiting` is empty. */
   #isNewestFirst = false;
   #isOverloaded = false;
@@ -199,6 +207,21 @@ class Admission {
     });
   }
 
+  /** Resolves when a join that was admitted earlier may try a further room. Such joins go ahead of the queue. */
+  async awaitTurn() {
+    while (this.#nextTurn) await this.#nextTurn;
+    this.#countSearch();
+  }
+
+  #countSearch() {
+    if (++this.#searches !== TURN_SEARCHES_MAX) return;
+    this.#nextTurn = nextTurn().then(() => {
+      this.#searches = 0;
+      this.#nextTurn = undefined;
+      process.nextTick(() => this.#release());
+    });
+  }
+
   /** Counts a promise as a step, and returns it. @template T @param {Promise<T>} step */
   track(step, mayWait = false) {
     this.begin(step, mayWait);
@@ -225,6 +248,7 @@ class Admission {
   /** @template T @param {() => Promise<T>} search */
   async #search(search) {
     const begin = performance.now();
+    this.#countSearch();
     const found = await this.track(search());
     const at = performance.now();
     this.#fastest = { ms: Math.min(at - begin, this.#fastest.ms + DRIFT * (at - this.#fastest.at)), at };
@@ -240,6 +264,7 @@ class Admission {
   }
 
   #hasRoom() {
+    if (this.#nextTurn) return false;
     // While the kernel's accept queue is backed up, admit one join at a time, so that joins are never starved.
     if (backlog?.exists) return this.#steps.size === 0;
     return this.#steps.size < Math.max(WINDOW_MIN, this.#endedLately());

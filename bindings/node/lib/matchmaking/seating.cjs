@@ -38,13 +38,12 @@
 //
 // - The game has a movable room. A room's next process must get the calls that the last one has missed, so all calls
 //   are published.
-// - Colyseus is 0.15 or inside a bundle, or its joins have code that this release does not know, as after a patch. Calls
-//   still use links (`calls.cjs`).
+// - Colyseus is 0.15 or inside a bundle, or its joins have code that this release does not know, as after a patch.
 // - The game has replaced `getFilterOptions`, or changes the conditions on their way to the driver.
 // - The fleet has more than 32 nodes, and therefore no links. Calls are published, and searches are linearizable. A new
 //   room still takes the shorter steps.
-// - The room is in a process of quorate 0.7.0, or in one that uses the Redis port. That process checks no seat, so the
-//   search is linearizable.
+// - The room is in a process without a link, such as one that uses the Redis port. That process checks no seat, so
+//   the search is linearizable.
 // - A filter value or a sort order can be compared only in JavaScript, so the replica cannot choose the room.
 // - A function around `findOne` awaits the listing. It may read the count of clients, or reject the room.
 // - The cluster is halted, a process does not answer (`unresponsive.cjs`), or the node's gateway is too old.
@@ -58,7 +57,6 @@
 
 const { performance } = require("node:perf_hooks");
 const { nextTick } = require("node:process");
-const { setImmediate: nextTurn } = require("node:timers/promises");
 const { isCreation, isRefusal, optionsOf, reservationIdOf, successWith } = require("../internals/colyseus/ipc.cjs");
 const { NewRooms } = require("./new-rooms.cjs");
 const { Phases } = require("./outage-retries.cjs");
@@ -68,8 +66,6 @@ const { matchesPlainly } = require("./search.cjs");
 
 /** After this many refusals, a join goes on in Colyseus' way. */
 const REFUSALS_MAX = 256;
-/** A refusal by a room of this process needs no I/O, so a join lets the event loop turn after this many. */
-const REFUSALS_IN_TURN = 4;
 /** How long joins take their usual steps, after the node's gateway has turned out to be too old for these. */
 const OLD_GATEWAY_MS = 10_000;
 /** A room with fewer free seats is searched for each time, so that the players of all processes fill the same one. */
@@ -198,9 +194,12 @@ class Seating {
 
   /** Goes through rooms until one is worth the call for a seat. @param {Join} join @param {Offer | undefined} first @returns {Promise<Offer>} */
   async #choose(join, first) {
+    const { admission } = this.driver.handle.shared;
     for (let next = first; join.refused.length < REFUSALS_MAX; next = await this.#look(join)) {
       const offer = next ?? (await this.#queueOf(join).add(join));
       if (!offer.row || offer.isCreator) return offer;
+      // A large room is offered to all who have waited for it at once.
+      if (!next) await admission.awaitTurn();
       const { roomId, processId } = offer.row;
       if (processId === this.matchMaker.processId) {
         const conditions = await new Promise((resolve) => this.#prepareCheck(String(roomId), join.conditions, resolve));
@@ -215,7 +214,8 @@ class Seating {
         if (join.search.confirms(offer.row)) return offer;
       }
       this.#largeRooms.delete(join.search.words[0]);
-      if (join.refused.push(String(roomId)) % REFUSALS_IN_TURN === 0) await nextTurn();
+      join.refused.push(String(roomId));
+      await admission.awaitTurn();
     }
     return { isUnsupported: true };
   }
@@ -513,6 +513,7 @@ class Seating {
    * @param {any[]} message the call that was refused
    */
   async #reserveElsewhere(row, join, [method, , words]) {
+    await this.driver.handle.shared.admission.awaitTurn();
     const offer = await this.#choose(join, await this.#look(join));
     if (!offer.row) return false;
     overwrite(row, this.driver.row({ ...offer.row }));

@@ -173,3 +173,4 @@ class JoinInternals {
 }
 
 exports.JoinInternals = JoinInternals;
+exports.warnOfOwnSteps = warnOfOwnSteps;
