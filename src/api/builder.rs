@@ -357,11 +357,13 @@ impl Builder {
         if ports.resp.is_none() && (self.redis_tls.is_some() || self.redis_socket.is_some()) {
             return Err(config_error("redis_tls and redis_socket need the option redis too"));
         }
-        let http = &mut ports.http_access;
-        let resp = &mut ports.resp_access;
-        http.tls = self.http_tls.take().or(http.tls.take());
-        resp.tls = self.redis_tls.take().or(resp.tls.take());
-        resp.unix_socket = self.redis_socket.take().or(resp.unix_socket.take());
+        if let Some(http) = &mut ports.http {
+            http.tls = self.http_tls.take().or(http.tls.take());
+        }
+        if let Some(resp) = &mut ports.resp {
+            resp.tls = self.redis_tls.take().or(resp.tls.take());
+            resp.unix_socket = self.redis_socket.take().or(resp.unix_socket.take());
+        }
         Ok(())
     }
 }

@@ -137,7 +137,7 @@ impl Discovery {
             tokio::select! {
                 biased;
                 node = start => node,
-                never = http::startup::serve(ports.http.as_ref(), &ports.http_access) => match never {},
+                never = http::startup::serve(ports.http.as_ref()) => match never {},
             }
         });
         Box::pin(async move {

@@ -100,7 +100,7 @@ impl RunningNode {
         let options = Options::default().server(resp.enabled.then_some(resp.listen));
         let options = keep_state.into_iter().fold(options, Options::keep_state);
         let mut ports = Ports::default();
-        (ports.http, ports.http_access) = (Some(http.base.clone()), http.extension.clone());
+        ports.http = Some(http.clone());
         let node = discovery.start(config, options, &ports, None).await;
         let node = node.map_err(|error| Failure::of_meeting(&error))?;
         let mut running = Self { node, bridge: None, resp: None, http: None };
@@ -111,7 +111,7 @@ impl RunningNode {
         Ok(running)
     }
 
-    async fn open_ports(&mut self, resp: resp::Table, http: http::Table) -> Result<(), Failure> {
+    async fn open_ports(&mut self, resp: resp::Config, http: http::Config) -> Result<(), Failure> {
         let usage = |error: &dyn fmt::Display| Failure::Usage(error.to_string());
         self.bridge = Bridge::start(&self.node).map_err(|error| usage(&error))?;
         let node = &self.node;
@@ -121,9 +121,8 @@ impl RunningNode {
         if resp.enabled {
             let try_next_port = is_fleet && resp.listen == resp::Config::default().listen;
             let bind = async |listen| {
-                let config = resp::Config { listen, ..resp.base.clone() };
-                let access = resp.extension.clone();
-                resp::Server::bind_with_access(node.clone(), bridge.clone(), config, access).await
+                let config = resp::Config { listen, ..resp.clone() };
+                resp::Server::bind_with(node.clone(), bridge.clone(), config).await
             };
             self.resp = Some(
                 bind_first_free(resp.listen, try_next_port, bind)
@@ -134,9 +133,8 @@ impl RunningNode {
         if http.enabled {
             let try_next_port = is_fleet && http.listen == http::Config::default().listen;
             let bind = async |listen| {
-                let config = http::Config { listen, ..http.base.clone() };
-                let access = http.extension.clone();
-                http::Server::bind_with_access(node.clone(), bridge.clone(), &config, access).await
+                let config = http::Config { listen, ..http.clone() };
+                http::Server::bind_with(node.clone(), bridge.clone(), &config).await
             };
             self.http = Some(
                 bind_first_free(http.listen, try_next_port, bind)

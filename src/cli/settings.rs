@@ -11,7 +11,7 @@ use quorate::start::{Discovery, Preference, read_config_file};
 use super::Failure;
 use super::arguments::Serve;
 
-pub(crate) type Settings = File<resp::Table, http::Table>;
+pub(crate) type Settings = File<resp::Config, http::Config>;
 
 #[cfg(test)]
 fn settings(flags: &Serve) -> Result<Settings, Failure> {
@@ -35,8 +35,8 @@ pub(crate) fn load(flags: &Serve) -> Result<(Settings, Discovery), Failure> {
     settings.check().map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     settings.cluster.read_users().map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     let Settings { resp, http, .. } = &settings;
-    resp.extension.check(resp).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
-    http.extension.check(http).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
+    resp.check().map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
+    http.check().map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     Bridge::check(&settings.bridge).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     Ok((settings, discovery))
 }
@@ -95,14 +95,13 @@ fn apply_flags(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {
     }
     resp.enabled &= !flags.no_resp;
     http.enabled &= !flags.no_http;
-    let access = &mut resp.extension;
-    access.advertise_host = flags.resp_host.clone().or(access.advertise_host.take());
-    access.unix_socket = flags.unix_socket.clone().or(access.unix_socket.take());
+    resp.advertise_host = flags.resp_host.clone().or(resp.advertise_host.take());
+    resp.unix_socket = flags.unix_socket.clone().or(resp.unix_socket.take());
     if let Some(files) = flags.tls_cert_file.as_ref().zip(flags.tls_key_file.as_ref()) {
-        let tls = set_tls_files(&mut access.tls, files);
+        let tls = set_tls_files(&mut resp.tls, files);
         tls.authorities_file = flags.tls_ca_cert_file.clone().or(tls.authorities_file.take());
         if flags.https {
-            set_tls_files(&mut http.extension.tls, files);
+            set_tls_files(&mut http.tls, files);
         }
     }
     Ok(())

@@ -24,16 +24,24 @@ use super::store::remote::Found;
 use super::{Backup, Consensus, Remote, ServerState, Stance, StoreAccess};
 
 /// The store as one node sees it. The counters are those of this process.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct StoreStatus {
+    /// The store's address, without credentials.
     pub address: String,
-    /// `None` on a light node, and until the store has a copy.
+    /// The age of the stored copy. `None` on a light node, and until the store has a copy.
     pub copy_age_ms: Option<u64>,
+    /// The number of requests that have read an object.
     pub reads: u64,
+    /// The number of requests that have written an object.
     pub writes: u64,
+    /// The number of requests that have listed objects.
     pub lists: u64,
+    /// The number of requests that have deleted an object.
     pub deletes: u64,
+    /// The bytes that were sent to the store.
     pub sent_bytes: u64,
+    /// The bytes that were received from it.
     pub received_bytes: u64,
 }
 

@@ -65,6 +65,7 @@ impl MemberRecord<'_> {
             role,
             session: self.session.map(|it| it.to_string()),
             bound: self.session.and_then(|it| raft.bound.get(&it)).map_or(0, |it| *it as u64),
+            copy: !self.is_light,
         })
     }
 }

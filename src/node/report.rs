@@ -17,7 +17,7 @@ use quorate_net::pubsub;
 use super::life::Life;
 use super::overview::{self, Happening, NodeAnswer, owners};
 use super::status::{
-    ClusterStatus, ExtendedStatus, FollowStatus, ManagerStatus, MessagesStatus, NodeStatus,
+    ClusterStatus, Counts, FollowStatus, ManagerStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, State, Status, SubscribersStatus,
 };
 use super::{Node, members};
@@ -84,36 +84,28 @@ impl Node {
     /// with the number of members.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.extended_status(true).status
+        self.status_with(true)
     }
 
     /// Returns the JSON of `/status`. Its `members` are empty unless `with_members` is set.
     #[must_use]
     #[doc(hidden)]
     pub fn status_json(&self, with_members: bool) -> String {
-        self.extended_status(with_members).into_json().get().to_owned()
+        serde_json::to_string(&self.status_with(with_members))
+            .expect("all maps in a status have string keys")
     }
 
-    /// Returns the status without the members, and without the streams to light nodes.
-    pub(crate) fn status_summary(&self) -> ExtendedStatus {
-        self.extended_status(false)
-    }
-
-    pub(crate) fn extended_status(&self, with_members: bool) -> ExtendedStatus {
+    /// Without the members, the status also lacks the streams to light nodes.
+    pub(crate) fn status_with(&self, with_members: bool) -> Status {
         let raft = self.consensus().status();
-        let mut status = self.status_without_members(&raft);
         let served = self.consensus().light_nodes().len();
-        let (counts, light) = self.members().with_table(&raft.members, |all| {
-            if with_members {
-                status.members = members::members(all, &raft);
-            }
-            (members::counts(all, served), members::light_nodes(all))
+        let (members, counts, light) = self.members().with_table(&raft.members, |all| {
+            let members = if with_members { members::members(all, &raft) } else { Vec::new() };
+            (members, members::counts(all, served), members::light_nodes(all))
         });
+        let mut status = Status { members, ..self.status_without_members(&raft, counts) };
         status.lanes.retain(|stream| with_members || !light.contains(&stream.peer));
-        let has_copy = !self.consensus().is_light();
-        let gateway = self.consensus().gateway().borrow().as_ref().and_then(|peer| peer.id);
-        let store = self.consensus().store_status();
-        ExtendedStatus { status, has_copy, gateway, counts, light, store }
+        status
     }
 
     /// Returns only the part of the status that describes this node.
@@ -132,10 +124,12 @@ impl Node {
             reason,
             certificate_expires_ms: expires.map(Timestamp::as_millis),
             stalled_ms: self.0.stalls.stalled_ms(),
+            copy: !self.consensus().is_light(),
+            gateway: self.consensus().gateway().borrow().as_ref().and_then(|peer| peer.id),
         }
     }
 
-    fn status_without_members(&self, raft: &quorate_cluster::Status) -> Status {
+    fn status_without_members(&self, raft: &quorate_cluster::Status, counts: Counts) -> Status {
         let usage = self.usage();
         Status {
             node: self.node_status_from(raft),
@@ -171,6 +165,8 @@ impl Node {
             state_max_bytes: usage.limit,
             state_is_evictable: self.consensus().is_evictable(),
             evicted_keys: self.consensus().evicted_keys(),
+            counts,
+            store: self.consensus().store_status(),
         }
     }
 

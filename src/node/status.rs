@@ -3,21 +3,21 @@
 //! Monitoring reads this JSON, so fields are added but never renamed. Invariants: ids are 13
 //! hexadecimal digits, as in logs; a [`State`] other than `Ready` has a reason.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use indexmap::IndexMap;
 use quorate_base::ids::{Label, NodeId};
-use quorate_cluster::StoreStatus;
+#[doc(inline)]
+pub use quorate_cluster::StoreStatus;
 use serde::{Serialize, Serializer};
-use serde_json::value::{RawValue, to_raw_value};
 
 #[doc(inline)]
 pub use super::meter::CLASSES;
 
 /// A snapshot of a node's state and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct Status {
     /// This node.
     pub node: NodeStatus,
@@ -60,71 +60,34 @@ pub struct Status {
     pub state_is_evictable: bool,
     /// The number of evictions that this node has applied since it started.
     pub evicted_keys: u64,
+    /// How many members of each kind this node knows.
+    pub counts: Counts,
+    /// The fleet's store, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreStatus>,
 }
 
-/// A [`Status`] with the fields that the released structs cannot gain.
-#[derive(Debug)]
-pub(crate) struct ExtendedStatus {
-    pub(crate) status: Status,
-    pub(crate) has_copy: bool,
-    pub(crate) gateway: Option<NodeId>,
-    pub(crate) counts: Counts,
-    /// The members without a copy.
-    pub(crate) light: BTreeSet<NodeId>,
-    pub(crate) store: Option<StoreStatus>,
-}
-
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Counts {
-    pub(crate) members: usize,
-    pub(crate) alive: usize,
+/// The numbers of members, as seen by this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Counts {
+    /// All known members, alive or not.
+    pub members: usize,
+    /// The members that are believed to be alive.
+    pub alive: usize,
     /// The members with a session and a copy.
-    pub(crate) replicas: usize,
-    pub(crate) replicas_alive: usize,
-    pub(crate) light: usize,
+    pub replicas: usize,
+    /// The replicas that are believed to be alive.
+    pub replicas_alive: usize,
+    /// The members with a session and no copy.
+    pub light: usize,
     /// The light nodes attached to this gateway.
-    pub(crate) served: usize,
-}
-
-#[derive(Serialize)]
-struct NodeJson<'a> {
-    #[serde(flatten)]
-    node: &'a NodeStatus,
-    copy: bool,
-    #[serde(serialize_with = "maybe_text")]
-    gateway: Option<NodeId>,
-}
-
-#[derive(Serialize)]
-struct MemberJson {
-    #[serde(flatten)]
-    member: MemberStatus,
-    copy: bool,
-}
-
-impl ExtendedStatus {
-    /// Returns the JSON of the [`Status`] with the added fields, keeping the order of its keys.
-    pub(crate) fn into_json(self) -> Box<RawValue> {
-        fn raw(value: &impl Serialize) -> Box<RawValue> {
-            to_raw_value(value).expect("all maps in a status have string keys")
-        }
-        let Self { mut status, has_copy, gateway, counts, light, store } = self;
-        let members: Vec<_> = (status.members.drain(..))
-            .map(|member| MemberJson { copy: !light.contains(&member.id), member })
-            .collect();
-        let released = raw(&status);
-        let mut fields: IndexMap<&str, Box<RawValue>> =
-            serde_json::from_str(released.get()).expect("a status is a JSON object");
-        fields.insert("node", raw(&NodeJson { node: &status.node, copy: has_copy, gateway }));
-        fields.insert("members", raw(&members));
-        fields.insert("counts", raw(&counts));
-        fields.extend(store.map(|store| ("store", raw(&store))));
-        raw(&fields)
-    }
+    pub served: usize,
 }
 
 /// Counters for the requests answered since the node started, excluding blocking commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct RequestsStatus {
     /// The total number of requests.
     pub count: u64,
@@ -138,6 +101,7 @@ pub struct RequestsStatus {
 
 /// Message counters since the node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct MessagesStatus {
     /// Reliable messages published on this node.
     pub published: u64,
@@ -149,6 +113,7 @@ pub struct MessagesStatus {
 
 /// The voter manager's last decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct ManagerStatus {
     /// The chosen step and its reason.
     pub decision: String,
@@ -158,6 +123,7 @@ pub struct ManagerStatus {
 
 /// The identity and state of the local node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct NodeStatus {
     /// The node's id.
     #[serde(serialize_with = "text")]
@@ -174,6 +140,11 @@ pub struct NodeStatus {
     pub certificate_expires_ms: Option<u64>,
     /// How long the embedding program has been stalled, or `None` if it is running.
     pub stalled_ms: Option<u64>,
+    /// Whether the node has a copy of the state. Otherwise it is a light node.
+    pub copy: bool,
+    /// The replica through which a light node sends its calls.
+    #[serde(serialize_with = "maybe_text")]
+    pub gateway: Option<NodeId>,
 }
 
 /// A node's lifecycle state.
@@ -194,6 +165,7 @@ pub enum State {
 
 /// The cluster that the node is in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct ClusterStatus {
     /// The cluster's name.
     pub id: Label,
@@ -217,6 +189,7 @@ pub struct ClusterStatus {
 
 /// A node's Raft state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct RaftStatus {
     /// This node's role.
     pub role: Role,
@@ -241,6 +214,7 @@ pub struct RaftStatus {
 
 /// The state of replication to observers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct FollowStatus {
     /// The node that this observer follows. `None` for a voter, or while searching for a source.
     #[serde(serialize_with = "maybe_text")]
@@ -262,6 +236,7 @@ pub struct FollowStatus {
 
 /// Counters for the streams to and from one peer, since the outgoing stream was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct PeerStreamStatus {
     /// The other node.
     #[serde(serialize_with = "text")]
@@ -302,11 +277,9 @@ pub struct PeerStreamStatus {
     pub unreliable_stale: u64,
 }
 
-/// The earlier name of [`PeerStreamStatus`].
-pub use self::PeerStreamStatus as LaneStatus;
-
 /// Totals over a node's subscribers, both Redis clients and embedded ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct SubscribersStatus {
     /// The number of subscribers.
     pub count: u64,
@@ -352,6 +325,7 @@ impl From<quorate_cluster::Role> for Role {
 
 /// A cluster member, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct MemberStatus {
     /// The member's id.
     #[serde(serialize_with = "text")]
@@ -374,6 +348,8 @@ pub struct MemberStatus {
     pub session: Option<String>,
     /// The number of keys, fields, members and counter shares bound to the session.
     pub bound: u64,
+    /// Whether the member has a copy of the state.
+    pub copy: bool,
 }
 
 fn text<T: fmt::Display, S: Serializer>(id: &T, out: S) -> Result<S::Ok, S::Error> {

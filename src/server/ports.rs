@@ -15,7 +15,7 @@ use quorate_base::time::beat;
 use tokio::time::Instant;
 
 use super::{http, resp};
-use crate::node::config::{self, Extended, File};
+use crate::node::config::{self, File};
 use crate::node::{Config, LeaveStep, Node, PortNumber};
 
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -55,10 +55,6 @@ pub struct Ports {
     pub http: Option<http::Config>,
     /// The Redis port.
     pub resp: Option<resp::Config>,
-    /// TLS for the HTTP port.
-    pub http_access: http::Access,
-    /// TLS, a host name and a unix socket for the Redis port.
-    pub resp_access: resp::Access,
 }
 
 /// An error opening a port. Requires a configuration change.
@@ -82,13 +78,11 @@ impl Ports {
     /// Fails on invalid TOML, an unknown key, or a value of the wrong type.
     pub fn read(text: &str) -> Result<(Config, Self), config::Error> {
         let (config, resp, http) =
-            File::<Option<resp::Table>, Option<http::Table>>::read(text)?.split();
+            File::<Option<resp::Config>, Option<http::Config>>::read(text)?.split();
         if config.bridge != config::BridgeConfig::default() {
             tracing::warn!("[bridge] has no effect in an embedded node; run `quorate follow`");
         }
-        let (http, http_access) = http.map(|it| (Some(it.base), it.extension)).unwrap_or_default();
-        let (resp, resp_access) = resp.map(|it| (Some(it.base), it.extension)).unwrap_or_default();
-        Ok((config, Self { http, resp, http_access, resp_access }))
+        Ok((config, Self { http, resp }))
     }
 
     /// Enables the HTTP port at `address`, keeping the other `[http]` settings.
@@ -114,8 +108,7 @@ impl Ports {
     /// Fails if a file is unusable, or if the Redis port is remotely reachable without a password.
     pub fn check(&self) -> Result<(), PortError> {
         self.http.iter().try_for_each(http::Config::check)?;
-        self.http.iter().try_for_each(|config| self.http_access.check(config))?;
-        Ok(self.resp.iter().try_for_each(|config| self.resp_access.check(config))?)
+        Ok(self.resp.iter().try_for_each(resp::Config::check)?)
     }
 
     /// Opens the ports and serves them until `node` leaves or stops. If an address is in use, the
@@ -127,12 +120,8 @@ impl Ports {
     // Not an `async fn`, so that the servers are compiled once rather than in each dependent crate.
     pub fn open<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<(), PortError>> {
         Box::pin(async move {
-            let http = self.http.clone().filter(|config| config.enabled);
-            let http =
-                http.map(|base| Port::Http(Extended { base, extension: self.http_access.clone() }));
-            let resp = self.resp.clone().filter(|config| config.enabled);
-            let resp =
-                resp.map(|base| Port::Resp(Extended { base, extension: self.resp_access.clone() }));
+            let http = self.http.clone().filter(|config| config.enabled).map(Port::Http);
+            let resp = self.resp.clone().filter(|config| config.enabled).map(Port::Resp);
             // Bind all ports before spawning any task, so that an error leaves none open.
             let mut bound = Vec::new();
             // The Redis port goes first, because its password also guards the HTTP port.
@@ -208,8 +197,8 @@ impl PrivateRedis {
 
 #[expect(clippy::large_enum_variant, reason = "a node has two of them at most")]
 enum Port {
-    Http(http::Table),
-    Resp(resp::Table),
+    Http(http::Config),
+    Resp(resp::Config),
 }
 
 enum Server {
@@ -229,8 +218,8 @@ impl Server {
 impl Port {
     const fn address(&self) -> SocketAddr {
         match self {
-            Self::Http(table) => table.base.listen,
-            Self::Resp(table) => table.base.listen,
+            Self::Http(config) => config.listen,
+            Self::Resp(config) => config.listen,
         }
     }
 
@@ -244,16 +233,12 @@ impl Port {
     /// Returns `None` if the address is in use.
     async fn bind(&self, node: &Node) -> Result<Option<Server>, PortError> {
         let bound: Result<Server, PortError> = match self {
-            Self::Http(Extended { base, extension }) => {
-                let bound =
-                    http::Server::bind_with_access(node.clone(), None, base, extension.clone());
-                bound.await.map(Server::Http).map_err(Into::into)
+            Self::Http(config) => {
+                http::Server::bind(node, config).await.map(Server::Http).map_err(Into::into)
             }
-            Self::Resp(Extended { base, extension }) => {
-                let config = base.clone();
-                let access = extension.clone();
-                let bound = resp::Server::bind_with_access(node.clone(), None, config, access);
-                bound.await.map(Server::Resp).map_err(Into::into)
+            Self::Resp(config) => {
+                let bound = resp::Server::bind(node.clone(), config.clone()).await;
+                bound.map(Server::Resp).map_err(Into::into)
             }
         };
         match bound {
@@ -367,10 +352,6 @@ mod tests {
         node
     }
 
-    fn table<B, E: Default>(base: Option<B>) -> Extended<B, E> {
-        Extended { base: base.unwrap(), extension: E::default() }
-    }
-
     async fn wait_until(condition: impl AsyncFn() -> bool) {
         let wait = async {
             while !condition().await {
@@ -448,7 +429,7 @@ mod tests {
         assert_eq!((second.http_address(), second.redis_address()), (Some(http), Some(redis)));
         assert_eq!(served_by(http).await, Some(first.id().to_string()));
         assert_eq!(reply(redis, &["INCR visits"]).await.unwrap(), ":1");
-        for port in [Port::Http(table(ports.http)), Port::Resp(table(ports.resp))] {
+        for port in [Port::Http(ports.http.unwrap()), Port::Resp(ports.resp.unwrap())] {
             wait_until(async || port.is_announced(&second).await == Some(true)).await;
         }
 
@@ -468,7 +449,7 @@ mod tests {
         let other = std::net::TcpListener::bind(ANY_PORT).unwrap();
         let ports = Ports::default().redis(other.local_addr().unwrap());
         ports.open(&node).await.unwrap();
-        assert_eq!(Port::Resp(table(ports.resp)).is_announced(&node).await, Some(false));
+        assert_eq!(Port::Resp(ports.resp.unwrap()).is_announced(&node).await, Some(false));
         node.leave().await;
     }
 
@@ -483,7 +464,7 @@ mod tests {
         let serving = tokio::spawn(private.serve(node.clone(), resp::Config::default()));
         assert_eq!(early.await.unwrap().unwrap(), ":1");
         assert!(reply(address, &["INCR visits"]).await.unwrap().starts_with("-NOAUTH"));
-        assert_eq!(node.all_doors().await, []);
+        assert_eq!(node.all_redis_endpoints().await, []);
         node.leave().await;
         serving.await.unwrap().unwrap();
     }

@@ -308,8 +308,9 @@ fn backup_over_https_takes_the_token_or_the_password() {
     let node = machine.start("game", "one", Options::default());
     let file = |name: &str| Some(machine.folder.path().join(name));
     let mut ports = Ports::default().http(any_port());
-    ports.http_access.tls = Some(quorate_net::transport::fixtures::issue(machine.folder.path()));
-    ports.http.as_mut().unwrap().password_file = file("right");
+    let http = ports.http.as_mut().unwrap();
+    http.tls = Some(quorate_net::transport::fixtures::issue(machine.folder.path()));
+    http.password_file = file("right");
     for name in ["right", "wrong"] {
         std::fs::write(file(name).unwrap(), name).unwrap();
     }

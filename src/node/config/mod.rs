@@ -5,7 +5,6 @@
 
 mod bridge;
 mod error;
-mod extended;
 mod password;
 mod platform;
 mod tables;
@@ -36,7 +35,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 pub use self::bridge::BridgeConfig;
 pub use self::error::Error;
-pub use self::extended::{Extended, Extension};
 pub use self::password::Password;
 pub(crate) use self::platform::{Deploys, Platform, seconds_in};
 pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};

@@ -7,7 +7,7 @@
 use serde::Serialize;
 
 use crate::node::status::{
-    ExtendedStatus, ManagerStatus, MessagesStatus, PeerStreamStatus, RaftStatus, RequestsStatus,
+    ManagerStatus, MessagesStatus, PeerStreamStatus, RaftStatus, RequestsStatus,
     State, SubscribersStatus,
 };
 use crate::node::{Node, system};
@@ -87,7 +87,7 @@ impl Link {
 }
 
 pub(super) fn local_report(node: &Node) -> Report {
-    let ExtendedStatus { status, has_copy, gateway, counts, store, .. } = node.status_summary();
+    let status = node.status_with(false);
     let memory = system::Memory::read();
     let processor = system::processor_time().map(|[system, user]| system + user);
     let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(0);
@@ -100,9 +100,9 @@ pub(super) fn local_report(node: &Node) -> Report {
     Report {
         name: status.node.name,
         version: env!("CARGO_PKG_VERSION"),
-        copy: has_copy,
-        gateway: gateway.map(|id| id.to_string()),
-        served: counts.served,
+        copy: status.node.copy,
+        gateway: status.node.gateway.map(|id| id.to_string()),
+        served: status.counts.served,
         state: status.node.state,
         reason: status.node.reason,
         stalled_ms: status.node.stalled_ms,

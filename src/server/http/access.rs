@@ -1,4 +1,4 @@
-//! TLS settings and handshake of the HTTP port.
+//! The TLS handshake of the HTTP port.
 //!
 //! Invariant: with TLS enabled, plaintext is accepted only from this machine, and only if client
 //! certificates are not required.
@@ -7,46 +7,14 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_net::transport::Tls;
 use quorate_net::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
-use serde::Serialize;
-use serde::de::MapAccess;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::{Config, Error};
-use crate::node::config::{Extended, Extension};
 
-/// The whole `[http]` table.
-pub type Table = Extended<Config, Access>;
-
-/// The `[http]` settings that control how clients connect.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct Access {
-    /// The files for HTTPS. Default none: plain HTTP.
-    pub tls: Option<Tls>,
-}
-
-impl Extension for Access {
-    const KEYS: &'static [&'static str] = &["tls"];
-
-    fn read<'de, A: MapAccess<'de>>(&mut self, _: &str, table: &mut A) -> Result<(), A::Error> {
-        self.tls = table.next_value()?;
-        Ok(())
-    }
-}
-
-impl Access {
-    /// Checks the files, if the port is enabled.
-    ///
-    /// # Errors
-    /// Returns [`Error::Tls`] if a file is unusable.
-    pub fn check(&self, config: &Config) -> Result<(), Error> {
-        if config.enabled { self.server().map(drop) } else { Ok(()) }
-    }
-
-    pub(super) fn server(&self) -> Result<Option<Arc<TlsServer>>, Error> {
+impl Config {
+    pub(super) fn tls_server(&self) -> Result<Option<Arc<TlsServer>>, Error> {
         let server = self.tls.as_ref().map(TlsServer::new).transpose();
         server.map_err(|error| Error::Tls(error.to_string()))
     }

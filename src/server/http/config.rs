@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_net::transport::Tls;
 use serde::{Deserialize, Serialize};
 
 /// `[http]`: the port for the page, health, status and metrics.
@@ -29,6 +30,8 @@ pub struct Config {
     /// longer; if lower, infrequent clients must reconnect.
     #[serde(with = "quorate_base::time::duration_text")]
     pub request_timeout: Duration,
+    /// The files for HTTPS. Default none: plain HTTP.
+    pub tls: Option<Tls>,
 }
 
 impl Default for Config {
@@ -39,6 +42,7 @@ impl Default for Config {
             password_file: None,
             connections_max: 64,
             request_timeout: Duration::from_secs(30),
+            tls: None,
         }
     }
 }

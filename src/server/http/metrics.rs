@@ -10,13 +10,12 @@ use quorate_cluster::StoreStatus;
 
 use crate::node::meter::CLASSES;
 use crate::node::status::{
-    ExtendedStatus, MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status,
+    MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status,
     SubscribersStatus,
 };
 use crate::node::system;
 
-pub(super) fn render(extended: &ExtendedStatus) -> String {
-    let status = &extended.status;
+pub(super) fn render(status: &Status) -> String {
     let mut out = String::with_capacity(2_048);
     let Status { node, cluster, .. } = status;
     let labels = [
@@ -41,7 +40,7 @@ pub(super) fn render(extended: &ExtendedStatus) -> String {
     log(&mut out, status);
     let help = "Nodes of the cluster that vote in Raft.";
     gauge(&mut out, "quorate_voters", help, count(status.voters.len()));
-    members(&mut out, extended);
+    members(&mut out, status);
     let help = "Processes with an open session in the cluster.";
     gauge(&mut out, "quorate_sessions", help, status.sessions);
     let bound =
@@ -63,7 +62,7 @@ pub(super) fn render(extended: &ExtendedStatus) -> String {
     let help = "Messages delivered to subscriptions on this node.";
     counter(&mut out, "quorate_messages_delivered_total", help, delivered);
     state(&mut out, status);
-    if let Some(status) = &extended.store {
+    if let Some(status) = &status.store {
         store(&mut out, status);
     }
     peer_streams(&mut out, &status.lanes);
@@ -72,7 +71,7 @@ pub(super) fn render(extended: &ExtendedStatus) -> String {
     out
 }
 
-fn members(out: &mut String, ExtendedStatus { has_copy, counts, .. }: &ExtendedStatus) {
+fn members(out: &mut String, Status { node, counts, .. }: &Status) {
     let help = "Members that this node believes to be alive.";
     gauge(out, "quorate_members_alive", help, count(counts.alive));
     let help = "Members that this node knows, alive or not.";
@@ -86,7 +85,7 @@ fn members(out: &mut String, ExtendedStatus { has_copy, counts, .. }: &ExtendedS
     let help = "Light nodes whose gateway this node is.";
     gauge(out, "quorate_light_nodes_served", help, count(counts.served));
     let help = "1 if this node is a replica, 0 if it is a light node.";
-    gauge(out, "quorate_has_copy", help, u64::from(*has_copy));
+    gauge(out, "quorate_has_copy", help, u64::from(node.copy));
 }
 
 fn log(out: &mut String, status: &Status) {

@@ -152,7 +152,6 @@ use quorate_net::transport::Tls;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-pub use self::access::{Access, Table};
 use self::caller::Caller;
 pub use self::config::Config;
 pub use self::game::Routes;
@@ -162,13 +161,13 @@ use self::listener::BoundedListener;
 use self::recover::RecoverFn;
 use self::token::Token;
 use crate::node::Node;
-use crate::node::status::{self, ExtendedStatus, NodeStatus};
+use crate::node::status::{self, NodeStatus, Status};
 use crate::server::migration::Bridge;
 
 /// The status of a node, or of a mock in tests. No method blocks.
 trait StatusSource: Send + Sync {
     fn node(&self) -> NodeStatus;
-    fn extended(&self, with_members: bool) -> ExtendedStatus;
+    fn status_of(&self, with_members: bool) -> Status;
 
     fn is_game_starting(&self) -> bool {
         false
@@ -180,8 +179,8 @@ impl StatusSource for Node {
         self.node_status()
     }
 
-    fn extended(&self, with_members: bool) -> ExtendedStatus {
-        self.extended_status(with_members)
+    fn status_of(&self, with_members: bool) -> Status {
+        self.status_with(with_members)
     }
 
     fn is_game_starting(&self) -> bool {
@@ -228,16 +227,6 @@ impl Server {
         bridge: Option<Bridge>,
         config: &Config,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        Self::bind_with_access(node, bridge, config, Access::default())
-    }
-
-    /// Like [`Self::bind_with`], with TLS settings.
-    pub fn bind_with_access(
-        node: Node,
-        bridge: Option<Bridge>,
-        config: &Config,
-        access: Access,
-    ) -> BoxFuture<'_, Result<Self, Error>> {
         let source = Arc::new(node.clone());
         let task = node.task("HTTP port");
         let recover_node = node.clone();
@@ -248,7 +237,7 @@ impl Server {
         Box::pin(async move {
             let bind_error = |source| Error::Bind { address: config.listen, source };
             let password = page::password(config).map_err(bind_error)?;
-            let has_certificate = access.tls.as_ref().is_some_and(Tls::requires_certificate);
+            let has_certificate = config.tls.as_ref().is_some_and(Tls::requires_certificate);
             let complete = move |routes: Router, address: SocketAddr| {
                 let routes = routes
                     .merge(page::router(node.clone(), password.clone()))
@@ -261,7 +250,7 @@ impl Server {
                 }
                 Ok(routes.route_layer(from_fn_with_state(guard, guard::check)))
             };
-            Self::start(task, source, recover, complete, config, &access).await
+            Self::start(task, source, recover, complete, config).await
         })
     }
 
@@ -272,12 +261,11 @@ impl Server {
         recover: RecoverFn,
         complete: impl FnOnce(Router, SocketAddr) -> io::Result<Router>,
         config: &Config,
-        access: &Access,
     ) -> Result<Self, Error> {
         let bind_error = |source| Error::Bind { address: config.listen, source };
         let listener = TcpListener::bind(config.listen).await.map_err(bind_error)?;
         let address = listener.local_addr().map_err(bind_error)?;
-        let tls = access.server()?;
+        let tls = config.tls_server()?;
         let tls_watcher = tls.clone().map(|server| server.watch("http"));
         let bounded =
             BoundedListener::new(listener, tls, config.connections_max, config.request_timeout);
@@ -301,9 +289,16 @@ impl Server {
 }
 
 impl Config {
-    pub(super) fn check(&self) -> Result<(), Error> {
-        let checked = if self.enabled { page::password(self).map(drop) } else { Ok(()) };
-        checked.map_err(|source| Error::Bind { address: self.listen, source })
+    /// Checks the password and the TLS files, if the port is enabled.
+    ///
+    /// # Errors
+    /// Fails if one of those files is unusable.
+    pub fn check(&self) -> Result<(), Error> {
+        if !self.enabled {
+            return Ok(());
+        }
+        page::password(self).map_err(|source| Error::Bind { address: self.listen, source })?;
+        self.tls_server().map(drop)
     }
 }
 
@@ -339,10 +334,10 @@ async fn readyz(State(source): State<Arc<dyn StatusSource>>) -> Response {
 }
 
 async fn status_json(State(source): State<Arc<dyn StatusSource>>) -> Response {
-    Json(source.extended(true).into_json()).into_response()
+    Json(source.status_of(true)).into_response()
 }
 
 async fn metrics_text(State(source): State<Arc<dyn StatusSource>>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, metrics::render(&source.extended(false))).into_response()
+    (kind, metrics::render(&source.status_of(false))).into_response()
 }

@@ -6,8 +6,8 @@ use axum::Router;
 use axum::http::{StatusCode, Uri, header};
 use tokio::net::TcpListener;
 
+use super::Config;
 use super::listener::BoundedListener;
-use super::{Access, Config};
 
 /// Delay before each bind attempt. Most nodes start within it, so this server never binds.
 const BIND_DELAY: Duration = Duration::from_millis(250);
@@ -22,7 +22,7 @@ pub fn answer(path: &str) -> (u16, &'static str) {
 }
 
 /// Serves the port until dropped. Ignores errors, which the real server reports later.
-pub(crate) async fn serve(config: Option<&Config>, access: &Access) -> ! {
+pub(crate) async fn serve(config: Option<&Config>) -> ! {
     let Some(config) = config.filter(|it| it.enabled && it.listen.port() != 0) else {
         std::future::pending().await
     };
@@ -34,7 +34,7 @@ pub(crate) async fn serve(config: Option<&Config>, access: &Access) -> ! {
     loop {
         tokio::time::sleep(BIND_DELAY).await;
         let Ok(listener) = TcpListener::bind(config.listen).await else { continue };
-        let Ok(tls) = access.server() else { continue };
+        let Ok(tls) = config.tls_server() else { continue };
         let listener =
             BoundedListener::new(listener, tls, config.connections_max, config.request_timeout);
         let _failed = axum::serve(listener, routes.clone()).await;

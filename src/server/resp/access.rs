@@ -1,76 +1,20 @@
-//! Connection settings of the Redis port: TLS, host name and unix socket.
+//! Checks how clients connect to the Redis port: TLS, host name and unix socket.
 //!
-//! These keys share `[resp]` with those in `config.rs`. Invariant: a host name contains no
-//! separators, so it cannot corrupt a reply.
+//! Invariant: a host name contains no separators, so it cannot corrupt a reply.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_net::transport::Tls;
 use quorate_net::transport::port_tls::TlsServer;
-use serde::Serialize;
-use serde::de::MapAccess;
 
 use super::{Config, Error};
-use crate::node::config::{Extended, Extension};
 
-/// The whole `[resp]` table.
-pub type Table = Extended<Config, Access>;
-
-/// The `[resp]` settings that control how clients connect.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct Access {
-    /// The TLS files. If set, the TCP port rejects plaintext clients. Default none.
-    pub tls: Option<Tls>,
-    /// The host name that SENTINEL and CLUSTER report instead of this node's IP address, so that
-    /// certificates verify. Default none.
-    pub advertise_host: Option<String>,
-    /// The path of a unix socket to serve in addition to the TCP port, without TLS. Default none.
-    pub unix_socket: Option<PathBuf>,
-    /// The permissions of the unix socket. Default `0o600`: owner only.
-    pub unix_socket_mode: u32,
-}
-
-impl Default for Access {
-    fn default() -> Self {
-        Self { tls: None, advertise_host: None, unix_socket: None, unix_socket_mode: 0o600 }
-    }
-}
-
-impl Extension for Access {
-    const KEYS: &'static [&'static str] =
-        &["tls", "advertise_host", "unix_socket", "unix_socket_mode"];
-
-    fn read<'de, A: MapAccess<'de>>(&mut self, key: &str, table: &mut A) -> Result<(), A::Error> {
-        match key {
-            "tls" => self.tls = table.next_value()?,
-            "advertise_host" => self.advertise_host = table.next_value()?,
-            "unix_socket" => self.unix_socket = table.next_value()?,
-            _ => self.unix_socket_mode = table.next_value()?,
-        }
-        Ok(())
-    }
-}
-
-impl Access {
-    /// Validates the settings without opening the port. Use this instead of [`Config::check`].
-    ///
-    /// # Errors
-    /// Fails with [`Error::Access`], or like [`Config::check`], except that no password is needed
-    /// if client certificates are required.
-    pub fn check(&self, config: &Config) -> Result<(), Error> {
-        match config.check() {
-            Err(Error::Exposed { .. }) if self.requires_certificate() => {}
-            checked => checked?,
-        }
-        if config.enabled { self.prepare().map(drop) } else { Ok(()) }
-    }
-
+impl Config {
     pub(super) fn requires_certificate(&self) -> bool {
         self.tls.as_ref().is_some_and(Tls::requires_certificate)
     }
 
+    /// Validates those settings, and loads the TLS files if there are any.
     pub(super) fn prepare(&self) -> Result<Option<Arc<TlsServer>>, Error> {
         let invalid = |key, reason| Error::Access { key, reason };
         if let Some(host) = self.advertise_host.as_ref().filter(|host| !is_host_name(host)) {
@@ -99,11 +43,11 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> Result<Access, String> {
-        let file = crate::node::config::File::<Table, ()>::read(text);
-        let table = file.map_err(|error| error.to_string())?.resp;
-        table.extension.check(&table).map_err(|error| error.to_string())?;
-        Ok(table.extension)
+    fn read(text: &str) -> Result<Config, String> {
+        let file = crate::node::config::File::<Config, ()>::read(text);
+        let config = file.map_err(|error| error.to_string())?.resp;
+        config.check().map_err(|error| error.to_string())?;
+        Ok(config)
     }
 
     #[test]

@@ -438,8 +438,7 @@ impl Backend for Node {
     }
 
     fn node_info(&self) -> NodeInfo {
-        let summary = self.status_summary();
-        let status = summary.status;
+        let status = self.status_with(false);
         NodeInfo {
             node_id: status.node.id.to_string(),
             node_name: status.node.name,
@@ -450,7 +449,7 @@ impl Backend for Node {
             term: status.raft.term,
             applied: status.raft.applied,
             voters: status.voters.len(),
-            members: summary.counts.members,
+            members: status.counts.members,
         }
     }
 }

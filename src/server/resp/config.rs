@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use quorate_net::pubsub::QueueLimits;
+use quorate_net::transport::Tls;
 use serde::{Deserialize, Serialize};
 
 pub use crate::node::config::Password;
@@ -92,6 +93,15 @@ pub struct Config {
     /// Whether the nodes present themselves as a Redis Cluster, so that clients use all of them.
     /// Default false: each node appears standalone. Use the same value on all nodes.
     pub cluster: bool,
+    /// The TLS files. If set, the TCP port rejects plaintext clients. Default none.
+    pub tls: Option<Tls>,
+    /// The host name that SENTINEL and CLUSTER report instead of this node's IP address, so that
+    /// certificates verify. Default none.
+    pub advertise_host: Option<String>,
+    /// The path of a unix socket to serve in addition to the TCP port, without TLS. Default none.
+    pub unix_socket: Option<PathBuf>,
+    /// The permissions of the unix socket. Default `0o600`: owner only.
+    pub unix_socket_mode: u32,
 }
 
 impl Config {
@@ -129,6 +139,10 @@ impl Default for Config {
             advertise: None,
             master_name: None,
             cluster: false,
+            tls: None,
+            advertise_host: None,
+            unix_socket: None,
+            unix_socket_mode: 0o600,
         }
     }
 }

@@ -206,8 +206,8 @@ async fn is_reachable(address: SocketAddr) -> bool {
 pub(super) async fn run(shared: Arc<Shared>) {
     let backend = &shared.backend;
     let address = advertised_address(&shared.config, shared.address, backend.cluster_ip());
-    let access = &shared.access;
-    backend.advertise_redis_access(access.advertise_host.as_deref(), access.tls.is_some()).await;
+    let config = &shared.config;
+    backend.advertise_redis_access(config.advertise_host.as_deref(), config.tls.is_some()).await;
     backend.advertise_redis_endpoint(Some(address)).await;
     let mut endpoints = Vec::new();
     let mut master: Option<String> = None;

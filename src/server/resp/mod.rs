@@ -199,6 +199,5 @@ mod unix;
 mod wait;
 mod wire;
 
-pub use self::access::{Access, Table};
 pub use self::config::{Config, Password};
 pub use self::server::{Error, Server};

@@ -21,7 +21,6 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::access::Access;
 use super::backend::Backend;
 use super::closing::GRACE;
 use super::commands::InertSettings;
@@ -85,7 +84,7 @@ pub enum Error {
     /// The password is empty.
     #[error("resp.password is empty; leave it out, and listen on 127.0.0.1, to ask for none")]
     EmptyPassword,
-    /// An [`Access`] setting is invalid or names an unusable file.
+    /// A setting of TLS, the host name or the unix socket is invalid, or names an unusable file.
     #[error("resp.{key}: {reason}")]
     Access {
         /// The name of the setting.
@@ -123,7 +122,6 @@ pub(super) struct Shared {
     pub(super) pending_writes: Arc<PendingWrites>,
     pub(super) masters: MasterNames,
     pub(super) probes: ProbeCache,
-    pub(super) access: Access,
     handshakes: Option<Handshakes>,
 }
 
@@ -132,21 +130,20 @@ pub(super) struct Shared {
 struct Listeners {
     unix: Option<UnixPort>,
     tcp: TcpListener,
-    access: Access,
     handshakes: Option<Handshakes>,
 }
 
 impl Listeners {
-    fn new(tcp: TcpListener, access: Access) -> Result<Self, Error> {
-        let handshakes = access.prepare()?.map(Handshakes::new);
+    fn new(tcp: TcpListener, config: &Config) -> Result<Self, Error> {
+        let handshakes = config.prepare()?.map(Handshakes::new);
         let bind = |path: &PathBuf| {
-            UnixPort::bind(path, access.unix_socket_mode).map_err(|error| Error::Access {
+            UnixPort::bind(path, config.unix_socket_mode).map_err(|error| Error::Access {
                 key: "unix_socket",
                 reason: format!("{}: {error}", path.display()),
             })
         };
-        let unix = access.unix_socket.as_ref().map(bind).transpose()?;
-        Ok(Self { unix, tcp, access, handshakes })
+        let unix = config.unix_socket.as_ref().map(bind).transpose()?;
+        Ok(Self { unix, tcp, handshakes })
     }
 
     async fn accept_unix(&self) -> io::Result<UnixStream> {
@@ -182,35 +179,22 @@ impl Server {
         bridge: Option<Bridge>,
         config: Config,
     ) -> BoxFuture<'static, Result<Self, Error>> {
-        Self::bind_with_access(node, bridge, config, Access::default())
-    }
-
-    /// Like [`Self::bind_with`], with TLS, a host name or a unix socket.
-    pub fn bind_with_access(
-        node: Node,
-        bridge: Option<Bridge>,
-        config: Config,
-        access: Access,
-    ) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::bind_backend(Arc::new(node), bridge, config, access))
+        Box::pin(Self::bind_backend(Arc::new(node), bridge, config))
     }
 
     pub(super) async fn bind_backend(
         backend: Arc<dyn Backend>,
         bridge: Option<Bridge>,
         config: Config,
-        access: Access,
     ) -> Result<Self, Error> {
-        let password = match required_password(&config) {
-            Err(Error::Exposed { .. }) if access.requires_certificate() => None,
-            password => password?,
-        };
+        let password = required_password(&config)?;
         let hash = password.as_ref().map(|password| PasswordHash::of(password.reveal()));
-        backend.add_port_credentials(hash, access.requires_certificate());
+        backend.add_port_credentials(hash, config.requires_certificate());
         let address = config.listen;
         let to_error = |source| Error::Bind { address, source };
         let listener = TcpListener::bind(address).await.map_err(to_error)?;
-        Self::start(Listeners::new(listener, access)?, backend, bridge, (config, password), true)
+        let listeners = Listeners::new(listener, &config)?;
+        Self::start(listeners, backend, bridge, (config, password), true)
             .map_err(to_error)
     }
 
@@ -221,9 +205,15 @@ impl Server {
         config: Config,
         password: Password,
     ) -> io::Result<Self> {
-        let config = Config { listen: listener.local_addr()?, cluster: false, ..config };
-        let access = Access::default();
-        let listeners = Listeners { unix: None, tcp: listener, access, handshakes: None };
+        let config = Config {
+            listen: listener.local_addr()?,
+            cluster: false,
+            tls: None,
+            advertise_host: None,
+            unix_socket: None,
+            ..config
+        };
+        let listeners = Listeners { unix: None, tcp: listener, handshakes: None };
         Self::start(listeners, Arc::new(node), None, (config, Some(password)), false)
     }
 
@@ -257,7 +247,6 @@ impl Server {
             pending_writes: PendingWrites::new(),
             masters: MasterNames::default(),
             probes: ProbeCache::default(),
-            access: std::mem::take(&mut listeners.access),
             handshakes: listeners.handshakes.take(),
             config,
         });
@@ -300,20 +289,24 @@ impl Config {
         if self.enabled { fd_limit::required_fds(self.clients_max) } else { 0 }
     }
 
-    /// Checks that the password is usable, and that one is set if other machines can reach the
-    /// port.
+    /// Validates the settings without opening the port. A port that other machines can reach needs
+    /// a password or client certificates.
     ///
     /// # Errors
-    /// [`Error::Exposed`], [`Error::PasswordFile`] or [`Error::EmptyPassword`].
+    /// Fails if a setting or a file is unusable, or if the port would be exposed.
     pub fn check(&self) -> Result<(), Error> {
-        if self.enabled { required_password(self).map(drop) } else { Ok(()) }
+        if !self.enabled {
+            return Ok(());
+        }
+        required_password(self)?;
+        self.prepare().map(drop)
     }
 }
 
 fn required_password(config: &Config) -> Result<Option<Password>, Error> {
     let address = config.listen;
     let password = password(config)?;
-    if password.is_none() && !address.ip().is_loopback() {
+    if password.is_none() && !address.ip().is_loopback() && !config.requires_certificate() {
         return Err(Error::Exposed { address });
     }
     Ok(password)

@@ -66,9 +66,9 @@ async fn status_and_wait_tell_light_nodes_from_replicas() {
     assert_eq!((&seen["node"]["copy"], light.quorum().quorum_error()), (&json!(false), None));
 
     let gateway = voters.iter().find(|it| seen["node"]["gateway"] == it.id().to_string());
-    let summary = gateway.unwrap().status_summary();
-    assert!(summary.counts.served > 0 && summary.status.members.is_empty(), "{summary:?}");
-    assert_eq!(summary.status.lanes.len(), 2);
+    let summary = gateway.unwrap().status_with(false);
+    assert!(summary.counts.served > 0 && summary.members.is_empty(), "{summary:?}");
+    assert_eq!(summary.lanes.len(), 2);
 
     light.command(command("SET a 1")).await.unwrap();
     assert_eq!(

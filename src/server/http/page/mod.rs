@@ -122,7 +122,7 @@ async fn asset(Path(name): Path<String>) -> Response {
 #[derive(Serialize)]
 struct Cluster {
     /// This node's view of the cluster, without peer streams.
-    status: Box<RawValue>,
+    status: Status,
     voters_target: u16,
     /// Upper bounds of the latency buckets in the reports, in microseconds.
     classes: &'static [u64],
@@ -136,9 +136,8 @@ async fn cluster(State(node): State<Node>, RawQuery(query): RawQuery) -> Json<Cl
     let wanted = wanted.map(|ids| ids.split(',').filter_map(|id| id.parse().ok()).collect());
     let nodes = overview::reports_of(&node, wanted).await;
     let processes = overview::gather_processes(&node).await;
-    let mut extended = node.extended_status(true);
-    extended.status.lanes.clear();
-    let status = extended.into_json();
+    let mut status = node.status();
+    status.lanes.clear();
     let voters_target =
         u16::try_from(node.settings().get(quorate_data::command::settings::Setting::VotersTarget))
             .unwrap_or(u16::MAX);

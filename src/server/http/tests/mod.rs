@@ -13,9 +13,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::recover::RecoverFn;
-use super::{Access, Config, Error, Server, StatusSource, metrics};
+use super::{Config, Error, Server, StatusSource, metrics};
 use crate::node::status::{
-    ClusterStatus, Counts, ExtendedStatus, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
+    ClusterStatus, Counts, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
 };
 
@@ -24,17 +24,8 @@ impl StatusSource for Status {
         self.node.clone()
     }
 
-    fn extended(&self, _: bool) -> ExtendedStatus {
-        let status = self.clone();
-        let counts = Counts::default();
-        ExtendedStatus {
-            status,
-            has_copy: true,
-            gateway: None,
-            counts,
-            light: [].into(),
-            store: None,
-        }
+    fn status_of(&self, _: bool) -> Status {
+        self.clone()
     }
 }
 
@@ -47,6 +38,8 @@ fn status(state: State, reason: Option<&str>) -> Status {
         state_max_bytes: Some(1 << 30),
         state_is_evictable: false,
         evicted_keys: 0,
+        counts: Counts::default(),
+        store: None,
         node: NodeStatus {
             id,
             name: "o\"ne".to_owned(),
@@ -55,6 +48,8 @@ fn status(state: State, reason: Option<&str>) -> Status {
             reason: reason.map(str::to_owned),
             certificate_expires_ms: Some(4_102_444_800_000),
             stalled_ms: None,
+            copy: true,
+            gateway: None,
         },
         cluster: ClusterStatus {
             level: 3,
@@ -91,6 +86,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
             role: Some(Role::Leader),
             session: Some("s5".to_owned()),
             bound: 3,
+            copy: true,
         }],
         lanes: vec![peer_stream(0xb2, 100), peer_stream(0xc3, 200)],
         subscribers: SubscribersStatus { lost_slow: 5, lost_link: 6, ..Default::default() },
@@ -147,7 +143,6 @@ async fn open(config: &Config, state: State, reason: Option<&'static str>) -> Se
         recover(),
         |routes, _| Ok(routes),
         &config,
-        &Access::default(),
     )
     .await
     .unwrap()
@@ -249,8 +244,9 @@ async fn metrics_are_prometheus_text_with_escaped_labels() {
 }
 
 fn all_metrics() -> String {
-    let store = Some(StoreStatus { copy_age_ms: Some(1), ..StoreStatus::default() });
-    metrics::render(&ExtendedStatus { store, ..status(State::Ready, None).extended(false) })
+    let mut store = StoreStatus::default();
+    store.copy_age_ms = Some(1);
+    metrics::render(&Status { store: Some(store), ..status(State::Ready, None) })
 }
 
 #[test]
@@ -313,7 +309,6 @@ async fn bind_error_names_the_address() {
         recover(),
         |routes, _| Ok(routes),
         &config,
-        &Access::default(),
     )
     .await;
     let Err(Error::Bind { address, .. }) = again else { panic!("bound twice") };

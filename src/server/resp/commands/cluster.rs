@@ -121,7 +121,7 @@ fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
         reply.unsigned(last);
         reply.bulk(b"nodes");
         reply.array(1);
-        let tls_port = shared.access.tls.as_ref().map(|_| "tls-port");
+        let tls_port = shared.config.tls.as_ref().map(|_| "tls-port");
         reply.map(7 + usize::from(name.is_some()) + usize::from(tls_port.is_some()));
         reply.field("id", long_id(endpoint.node));
         for name in std::iter::once("port").chain(tls_port) {

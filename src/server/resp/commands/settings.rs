@@ -155,12 +155,12 @@ const PARAMETERS: &[Parameter] = &[
     ),
     Parameter(
         "tls-port",
-        |shared| shared.access.tls.as_ref().map_or(0, |_| shared.address.port()).to_string(),
+        |shared| shared.config.tls.as_ref().map_or(0, |_| shared.address.port()).to_string(),
         IMMUTABLE,
     ),
     Parameter(
         "unixsocket",
-        |shared| shared.access.unix_socket.clone().unwrap_or_default().display().to_string(),
+        |shared| shared.config.unix_socket.clone().unwrap_or_default().display().to_string(),
         IMMUTABLE,
     ),
     Parameter(

@@ -9,14 +9,14 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 
 use super::*;
 
-async fn open(access: Access, clients_max: usize) -> Result<Server, super::super::Error> {
+async fn open(config: Config, clients_max: usize) -> Result<Server, super::super::Error> {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let config = Config { listen, clients_max, ..Config::default() };
-    Server::bind_backend(FakeNode::new(Patterns::new(&[])), None, config, access).await
+    let config = Config { listen, clients_max, ..config };
+    Server::bind_backend(FakeNode::new(Patterns::new(&[])), None, config).await
 }
 
 async fn open_tls(tls: &Tls, clients_max: usize) -> Server {
-    open(Access { tls: Some(tls.clone()), ..Access::default() }, clients_max).await.unwrap()
+    open(Config { tls: Some(tls.clone()), ..Config::default() }, clients_max).await.unwrap()
 }
 
 /// Returns a client that trusts the CA currently in `folder`.
@@ -73,9 +73,9 @@ async fn client_certificates_are_required_or_optional_and_always_checked() {
         for (identity, reply) in [(Some(&tls), "+PONG"), (None, without), (Some(&foreign), "")] {
             assert_eq!(ping(connect(&server, &client(folder.path(), identity)).await).await, reply);
         }
-        let exposed = Config { listen: "0.0.0.0:0".parse().unwrap(), ..Config::default() };
-        let access = Access { tls: Some(tls.clone()), ..Access::default() };
-        assert_eq!(access.check(&exposed).is_err(), is_optional);
+        let listen = "0.0.0.0:0".parse().unwrap();
+        let exposed = Config { listen, tls: Some(tls.clone()), ..Config::default() };
+        assert_eq!(exposed.check().is_err(), is_optional);
     }
 }
 
@@ -124,7 +124,7 @@ async fn unix_socket_replaces_only_stale_file_and_is_removed_on_shutdown() {
 
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("r.sock");
-    let access = || Access { unix_socket: Some(path.clone()), ..Access::default() };
+    let access = || Config { unix_socket: Some(path.clone()), ..Config::default() };
     let refusal = async || open(access(), 10).await.unwrap_err().to_string();
     std::fs::write(&path, "data").unwrap();
     assert!(refusal().await.ends_with("a file that is no socket has this path"));

@@ -156,7 +156,7 @@ async fn auth_without_a_configured_password() {
 #[tokio::test]
 async fn bind_rejects_unsafe_or_invalid_config() {
     let bind = |config: Config| {
-        Server::bind_backend(FakeNode::new(Patterns::default()), None, config, Access::default())
+        Server::bind_backend(FakeNode::new(Patterns::default()), None, config)
     };
     let everywhere = Config { listen: SocketAddr::from(([0, 0, 0, 0], 0)), ..Config::default() };
     let error = bind(everywhere.clone()).await.unwrap_err();

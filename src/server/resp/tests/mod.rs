@@ -50,7 +50,7 @@ use tokio::time::timeout;
 
 use super::accounts::Accounts;
 use super::backend::{Backend, NodeInfo};
-use super::{Access, Config, Server};
+use super::{Config, Server};
 use crate::node::bind::{Bind, BindTo, Patterns};
 use crate::node::{self, Interrupt};
 
@@ -355,7 +355,7 @@ impl Fixture {
             Config { listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..Config::default() };
         change(&mut config);
         let backend: Arc<dyn Backend> = Arc::clone(&node) as _;
-        let server = Server::bind_backend(backend, None, config, Access::default()).await.unwrap();
+        let server = Server::bind_backend(backend, None, config).await.unwrap();
         Self { server, node }
     }
 
