@@ -44,7 +44,7 @@ impl RoomCore {
             Ending::Full
         } else {
             let mut seat =
-                RoomSeat::new(ticket.seat, ticket.player.clone(), arrival.options.clone());
+                RoomSeat::new(ticket.seat, ticket.player.clone(), Some(arrival.options.clone()));
             seat.attach(channel, arrival, now);
             return self.seats.push(seat);
         };

@@ -26,18 +26,9 @@ use super::wire::{BACKLOG_MAX, BURST_MAX, Ending, FromSeat, OutputId, ToSeat, co
 /// Outputs are confirmed when their cost reaches this. Until then, they are in the room's saves.
 const CONFIRM_AT: usize = 512;
 
-/// The release whose messages a host understands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialect {
-    V0_5,
-    V0_6,
-    Current,
-}
-
 #[derive(Debug)]
 pub(super) struct Channel {
     port: RoomPort,
-    dialect: Dialect,
     /// From the welcome on, the owner gets each input as it is queued.
     is_welcomed: bool,
     has_sent_farewell: bool,
@@ -54,12 +45,11 @@ pub(super) enum Break {
 
 impl Queues {
     /// Begins a channel that sends to `port`. Returns the port for the room's answers.
-    pub(super) fn connect(self: &Arc<Self>, port: RoomPort, dialect: Dialect) -> SeatPort {
+    pub(super) fn connect(self: &Arc<Self>, port: RoomPort) -> SeatPort {
         let mut state = self.state.lock();
         state.channel_number += 1;
         state.channel = Some(Channel {
             port,
-            dialect,
             is_welcomed: false,
             has_sent_farewell: false,
             unconfirmed_cost: 0,
@@ -104,18 +94,9 @@ impl QueueState {
         self.channel.as_ref().is_some_and(|channel| channel.is_welcomed)
     }
 
-    pub(super) fn send_input(&self, input: &Bytes) {
+    /// Sends a message if an owner has welcomed the seat.
+    pub(super) fn send_if_connected(&self, message: FromSeat) {
         if let Some(channel) = self.channel.as_ref().filter(|it| it.is_welcomed) {
-            channel.port.send(FromSeat::Input(input.clone()));
-        }
-    }
-
-    /// Sends a message that release 0.6 lacks, and can do without.
-    pub(super) fn send_if_understood(&self, message: FromSeat) {
-        if let Some(channel) = &self.channel
-            && channel.is_welcomed
-            && channel.dialect == Dialect::Current
-        {
             channel.port.send(message);
         }
     }
@@ -126,8 +107,7 @@ impl QueueState {
             && let Some(channel) = self.channel.as_mut().filter(|it| it.is_welcomed)
             && !std::mem::replace(&mut channel.has_sent_farewell, true)
         {
-            let is_leave = self.is_leaving || channel.dialect == Dialect::V0_5;
-            channel.port.send(if is_leave { FromSeat::Leave } else { FromSeat::Drop });
+            channel.port.send(if self.is_leaving { FromSeat::Leave } else { FromSeat::Drop });
         }
     }
 
@@ -135,7 +115,7 @@ impl QueueState {
         match message {
             ToSeat::Moved(successor) => return Err(Break::Moved(Some(successor))),
             ToSeat::End(ending) => return Err(Break::Ended(ending)),
-            ToSeat::Welcome(handled) => self.resume(handled, 0)?,
+            ToSeat::Unused0 => return Err(Break::Moved(None)),
             ToSeat::Admitted { handled, earlier } => self.resume(handled, earlier)?,
             ToSeat::Greeting { time, knows_player } => {
                 self.clock = Some((time, Instant::now()));
@@ -169,21 +149,15 @@ impl QueueState {
         let known = known.filter(|known| *known <= self.inputs.len());
         let known = known.ok_or(Break::Ended(Ending::Diverged))?;
         channel.is_welcomed = true;
-        if let (Dialect::Current, Some(at)) = (channel.dialect, self.received_at) {
+        if let Some(at) = self.received_at {
             channel.port.send(FromSeat::LastOutput(self.received, at.elapsed()));
         }
-        let knows_ages = channel.dialect != Dialect::V0_5;
         for (input, queued_at) in self.inputs.range(known..) {
-            channel.port.send(match knows_ages {
-                true => FromSeat::Resent(queued_at.elapsed(), input.clone()),
-                false => FromSeat::Input(input.clone()),
-            });
+            channel.port.send(FromSeat::Resent(queued_at.elapsed(), input.clone()));
         }
-        if knows_ages {
-            channel.port.send(FromSeat::CaughtUp);
-        }
+        channel.port.send(FromSeat::CaughtUp);
         if let Some(time) = self.client_heard_at {
-            self.send_if_understood(FromSeat::ClientCaughtUp(time));
+            channel.port.send(FromSeat::ClientCaughtUp(time));
         }
         self.earlier.get_or_insert(earlier);
         self.obstacle = None;

@@ -76,7 +76,6 @@ async fn vacate(kind: &Kind, id: &str) -> Result<bool> {
     let name = kind.claim_name(id);
     if let Some(owner) = kind.node.owner(&name).await?
         && let Ok(mut wire) = kind.connect(owner.node).await
-        && !wire.is_legacy
         && ask(&mut wire, Request::Vacate(id.to_owned()), VACATE_TIMEOUT).await.is_ok()
     {
         return Ok(true);

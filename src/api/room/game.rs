@@ -31,9 +31,7 @@ use crate::api::{Error, Result};
 /// - a 128-bit number inside an untagged or internally tagged enum, or in a flattened field;
 /// - a flattened map whose keys are tuples or structs.
 ///
-/// A save is the JSON that `serde_json` writes, with separate notes on what JSON cannot express. A
-/// host that runs quorate 0.6.0 skips the notes. It therefore takes every room that it could have
-/// saved itself, and reads `Some(None)` and `Some(NaN)` as `None`.
+/// A save is the JSON that `serde_json` writes, with separate notes on what JSON cannot express.
 pub trait Room: Serialize + DeserializeOwned + Send + 'static {
     /// What a player sends to the room.
     type Input: Serialize + DeserializeOwned + Send;

@@ -76,7 +76,6 @@ impl Host {
         let node = kind.node.clone();
         let leave = node.delay_leave(LeaveStep::Rooms);
         let listener = node.listen(kind.releases.as_bytes())?;
-        let legacy_listener = node.listen(kind.hosts.as_bytes())?;
         let trunk_listener = node.listen(&paths::service(&kind))?;
         let started = RoomClock::read(&node).await.now();
         let shared = Arc::new(HostShared::new(Arc::clone(&kind), resources, started));
@@ -94,8 +93,7 @@ impl Host {
         node.spawn_until_end("number of rooms", Arc::clone(&host).advertise(release));
         node.spawn_until_end("balance of rooms", balance::run(Arc::clone(&host)));
         node.spawn_until_end("pause of rooms", Arc::clone(&host.shared).watch_leader());
-        node.spawn("rooms", Arc::clone(&host).accept(listener, false));
-        node.spawn("rooms", Arc::clone(&host).accept(legacy_listener, true));
+        node.spawn("rooms", Arc::clone(&host).accept(listener));
         node.spawn("trunks", Arc::clone(&host).accept_trunks(trunk_listener));
         node.spawn_until_end("departure of rooms", host.give_up_rooms(leave));
         Ok(())
@@ -201,33 +199,27 @@ impl Host {
         }
     }
 
-    async fn accept(self: Arc<Self>, mut listener: Listener, is_legacy: bool) {
+    async fn accept(self: Arc<Self>, mut listener: Listener) {
         while let Some(stream) = listener.accept().await {
-            self.kind().node.spawn("room", Arc::clone(&self).serve(Wire::new(stream, is_legacy)));
+            self.kind().node.spawn("room", Arc::clone(&self).serve(Wire::new(stream)));
         }
     }
 
     async fn accept_trunks(self: Arc<Self>, mut listener: Listener) {
         while let Some(stream) = listener.accept().await {
-            let pump = Pump::new(Wire::new(stream, false), Some(Arc::clone(&self)), true);
+            let pump = Pump::new(Wire::new(stream), Some(Arc::clone(&self)));
             self.kind().node.spawn("trunk", pump.run());
         }
     }
 
     async fn serve(self: Arc<Self>, mut wire: Wire) {
         match wire.receive().await {
-            Some(Request::Attach(ticket)) => {
-                Box::pin(Pump::serve_seat(self, wire, ticket, None)).await
-            }
-            Some(Request::Join(ticket, options)) => {
-                Box::pin(Pump::serve_seat(self, wire, ticket, Some(options))).await
-            }
-            Some(Request::Offer { room, save }) => self.spawn_room(room, Some(save), false, wire),
             Some(Request::Propose { room, save, needs_all_fields }) => {
                 self.spawn_room(room, save, needs_all_fields, wire);
             }
             Some(Request::Vacate(room)) => wire.close_with(&self.vacate(&room).await),
-            Some(Request::Take(_)) | None => {}
+            Some(Request::Take(_) | Request::Join(..) | Request::Unused0 | Request::Unused1)
+            | None => {}
         }
     }
 

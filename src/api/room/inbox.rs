@@ -23,8 +23,7 @@ const SPARE_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) ticket: Ticket,
-    /// Is `None` for a seat of release 0.5.0.
-    pub(super) options: Option<Bytes>,
+    pub(super) options: Bytes,
     pub(super) node: NodeId,
     pub(super) port: SeatPort,
 }

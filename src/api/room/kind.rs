@@ -22,10 +22,9 @@ pub(super) struct Kind {
     pub(super) node: Node,
     pub(super) name: String,
     pub(super) rules: Rules,
-    /// The name of the hash with each host's number of rooms, and of the service that release 0.5.0
-    /// knows.
+    /// The name of the hash with each host's number of rooms.
     pub(super) hosts: String,
-    /// The name of the hash with each host's release, and of the service of later releases.
+    /// The name of the hash with each host's release, and of the service that takes offers.
     pub(super) releases: String,
     pub(super) known_hosts: Mutex<Hosts>,
 }
@@ -62,10 +61,6 @@ impl Kind {
     }
 
     pub(super) async fn connect(&self, host: NodeId) -> Result<Wire, tunnel::Error> {
-        match self.node.connect_with_cause(host, self.releases.as_bytes()).await {
-            Err(tunnel::Error::NoListener(_)) => {}
-            stream => return Ok(Wire::new(stream?, false)),
-        }
-        Ok(Wire::new(self.node.connect_with_cause(host, self.hosts.as_bytes()).await?, true))
+        self.node.connect_with_cause(host, self.releases.as_bytes()).await.map(Wire::new)
     }
 }

@@ -12,7 +12,6 @@ use quorate_net::tunnel::{self, WIDE_PREFIX};
 use tokio::sync::OnceCell;
 
 use super::activity::Activity;
-use super::channel::Dialect;
 use super::host::Host;
 use super::kind::Kind;
 use super::response_timeout::Watchlist;
@@ -33,7 +32,7 @@ pub(super) struct Paths {
 
 pub(super) enum Path {
     Local(Arc<Host>),
-    Remote(Arc<Trunk>, Dialect),
+    Remote(Arc<Trunk>),
 }
 
 /// Returns the name of the service on which the hosts of `kind` accept trunks.
@@ -64,15 +63,12 @@ impl Paths {
         }
         let connect = || async {
             let stream = kind.node.connect_with_cause(host, &service(kind)).await?;
-            Ok(start(kind, Wire::new(stream, false), true))
+            let pump = Pump::new(Wire::new(stream), None);
+            let trunk = Arc::clone(&pump.trunk);
+            kind.node.spawn("trunk", pump.run());
+            Ok(trunk)
         };
-        match self.dial(kind, host).get_or_init(connect).await.clone() {
-            Err(tunnel::Error::NoListener(_)) => {}
-            trunk => return Ok(Path::Remote(trunk?, Dialect::Current)),
-        }
-        let wire = kind.connect(host).await?;
-        let dialect = if wire.is_legacy { Dialect::V0_5 } else { Dialect::V0_6 };
-        Ok(Path::Remote(start(kind, wire, false), dialect))
+        self.dial(kind, host).get_or_init(connect).await.clone().map(Path::Remote)
     }
 
     fn dial(&self, kind: &Kind, host: NodeId) -> Arc<Dial> {
@@ -87,11 +83,4 @@ impl Paths {
         }
         Arc::clone(trunks.entry(key).or_default())
     }
-}
-
-fn start(kind: &Kind, wire: Wire, is_shared: bool) -> Arc<Trunk> {
-    let pump = Pump::new(wire, None, is_shared);
-    let trunk = Arc::clone(&pump.trunk);
-    kind.node.spawn("trunk", pump.run());
-    trunk
 }

@@ -42,7 +42,7 @@ pub(super) struct Release {
 pub(super) struct KnownHost {
     /// Includes the rooms placed from here since the read, so that a burst is spread too.
     pub(super) rooms: usize,
-    /// Is `None` for quorate 0.5.0.
+    /// Is `None` if the host has come or gone between the reads of its two rows.
     pub(super) release: Option<Release>,
 }
 
@@ -185,16 +185,8 @@ impl Successor {
         let room = offer.id.to_owned();
         let needs_all_fields = self.needs_all_fields;
         self.size = offer.save.len();
-        if !self.wire.is_legacy {
-            let save = (!offer.is_stored || !offer.is_large()).then(|| offer.save.clone());
-            return self.ask(Request::Propose { room, save, needs_all_fields }).await;
-        }
-        if needs_all_fields {
-            let node = self.node();
-            let text = format!("node {node} runs quorate 0.5.0, which checks no fields");
-            return Err(Error::new(ErrorKind::Refused, text));
-        }
-        self.ask(Request::Offer { room, save: offer.save.clone() }).await
+        let save = (!offer.is_stored || !offer.is_large()).then(|| offer.save.clone());
+        self.ask(Request::Propose { room, save, needs_all_fields }).await
     }
 
     /// Has the host claim and run the room. If that fails, `recovery.rs` finds it another host.

@@ -137,13 +137,13 @@ impl Queues {
         if let Some((_, queued_at)) = state.inputs.back_mut() {
             *queued_at = told_at.checked_sub(told.saturating_sub(time)).unwrap_or(told_at);
         }
-        state.send_if_understood(FromSeat::FirstSent(time));
+        state.send_if_connected(FromSeat::FirstSent(time));
     }
 
     pub(super) fn note_client_caught_up(&self, heard_at: Duration) {
         let mut state = self.state.lock();
         if state.client_heard_at.replace(heard_at).is_none() {
-            state.send_if_understood(FromSeat::ClientCaughtUp(heard_at));
+            state.send_if_connected(FromSeat::ClientCaughtUp(heard_at));
         }
     }
 
@@ -170,7 +170,7 @@ impl Queues {
             return Err(Error::new(ErrorKind::Refused, format!("the seat has ended{reason}")));
         }
         state.input_cost += cost(&input);
-        state.send_input(&input);
+        state.send_if_connected(FromSeat::Input(input.clone()));
         state.inputs.push_back((input, Instant::now()));
         Ok(())
     }

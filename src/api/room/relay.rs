@@ -13,7 +13,7 @@ use quorate_base::ordered::OrdSet;
 use quorate_net::tunnel::Listener;
 use tokio::time::{Instant, sleep};
 
-use super::channel::{Break, Dialect};
+use super::channel::Break;
 use super::failure::OF_WHOLE_ROOM;
 use super::inbox::{Arrival, Post};
 use super::kind::Kind;
@@ -160,7 +160,7 @@ impl Relay {
                 return Err(Ending::Harmful(FATAL_JOIN.to_owned()));
             }
             if let Some(owner) = owner
-                && Box::pin(self.open_channel(owner)).await?
+                && Box::pin(self.open_channel(owner)).await
             {
                 match poll_fn(|context| self.queues.poll_break(context)).await {
                     (Break::Ended(ending), _) => return Err(ending),
@@ -186,47 +186,35 @@ impl Relay {
     }
 
     /// Presents the ticket to `owner`. Returns `false` if that cannot be done now.
-    async fn open_channel(&mut self, owner: NodeId) -> Result<bool, Ending> {
+    async fn open_channel(&mut self, owner: NodeId) -> bool {
         let path = Paths::of(&self.kind.node).find(&self.kind, owner).await;
         self.hindrance = path.as_ref().err().map(ToString::to_string);
         self.ticket.received = self.queues.state.lock().received;
         match path {
             Ok(Path::Local(host)) => {
-                let Some(inbox) = host.inbox(&self.ticket.room) else { return Ok(false) };
-                let Some(channel) = inbox.reserve() else { return Ok(false) };
+                let Some(inbox) = host.inbox(&self.ticket.room) else { return false };
+                let Some(channel) = inbox.reserve() else { return false };
                 let room = RoomPort::Local(Arc::clone(&inbox), channel);
                 let arrival = Arrival {
                     ticket: self.ticket.clone(),
-                    options: Some(self.options.clone()),
+                    options: self.options.clone(),
                     node: owner,
-                    port: self.queues.connect(room, Dialect::Current),
+                    port: self.queues.connect(room),
                 };
                 inbox.post(channel, Post::Attach(Box::new(arrival)));
             }
-            Ok(Path::Remote(trunk, dialect)) => {
-                let request = self.request(dialect)?;
+            Ok(Path::Remote(trunk)) => {
+                let request = Request::Join(self.ticket.clone(), self.options.clone());
                 let Some(channel) = trunk.reserve() else {
                     self.hindrance = Some(format!("the link to node {owner} is congested"));
-                    return Ok(false);
+                    return false;
                 };
                 let room = RoomPort::Remote(Arc::clone(&trunk), channel);
-                trunk.open(channel, request, self.queues.connect(room, dialect));
+                trunk.open(channel, request, self.queues.connect(room));
             }
-            Err(_) => return Ok(false),
+            Err(_) => return false,
         }
-        Ok(true)
-    }
-
-    fn request(&self, dialect: Dialect) -> Result<Request, Ending> {
-        if dialect != Dialect::V0_5 {
-            return Ok(Request::Join(self.ticket.clone(), self.options.clone()));
-        }
-        let is_new = !self.ticket.is_returning;
-        if self.ticket.player.is_empty() || is_new && self.options != "null" {
-            let reason = "its host runs quorate 0.5.0, which knows no calls or options";
-            return Err(Ending::Failed(reason.to_owned()));
-        }
-        Ok(Request::Attach(self.ticket.clone()))
+        true
     }
 
     /// Returns the room's owner, or `None` if it is worth asking again.

@@ -32,8 +32,6 @@ const CONGESTED: usize = 64 * 1024;
 /// How long the room waits for the inputs of a seat that has lost its channel, if its process is
 /// still in the cluster. That needs a broken link between just these two.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
-/// A seat of release 0.5.0 does not say when it has sent its inputs again.
-const LEGACY_RESEND_TIME: Duration = Duration::from_millis(250);
 /// How long a replaced seat has to send its last inputs.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -101,8 +99,6 @@ struct Connection {
     /// The number of its posts in the inbox.
     number: u64,
     port: SeatPort,
-    /// Whether the seat runs release 0.5.0.
-    is_legacy: bool,
     inputs: VecDeque<Input>,
     input_cost: usize,
     farewell: Option<Farewell>,
@@ -270,7 +266,6 @@ impl RoomSeat {
     }
 
     pub(super) fn attach(&mut self, number: u64, arrival: Arrival, now: Duration) {
-        let is_legacy = arrival.options.is_none();
         self.confirm_outputs(arrival.ticket.received);
         self.liveness_check = None;
         self.node = arrival.node;
@@ -279,12 +274,10 @@ impl RoomSeat {
         if self.is_being_authenticated() {
             self.auth_state = AuthState::None;
         }
-        let wait = if is_legacy { LEGACY_RESEND_TIME } else { RETURN_TIMEOUT };
-        self.awaited_until = self.has_joined.then(|| now + wait);
+        self.awaited_until = self.has_joined.then(|| now + RETURN_TIMEOUT);
         self.connection = Some(Connection {
             number,
             port: arrival.port,
-            is_legacy,
             inputs: VecDeque::new(),
             input_cost: 0,
             farewell: None,
@@ -297,13 +290,9 @@ impl RoomSeat {
 
     /// Ends the seat at once. The room's save must not say otherwise.
     pub(super) fn refuse(self, ending: Ending) {
-        let Some(Connection { port, is_legacy, .. }) = self.connection else { return };
-        // The seat of an earlier release tries again instead, until its join times out.
-        if ending == Ending::Unchecked && matches!(&port, SeatPort::Remote(it, _) if !it.is_shared)
-        {
-            return;
+        if let Some(connection) = self.connection {
+            connection.port.send(ToSeat::End(ending));
         }
-        port.send(ToSeat::End(if is_legacy { ending.for_legacy_seat() } else { ending }));
     }
 
     /// Points the seat to the room's next owner. A seat that misses this looks the owner up.
@@ -364,8 +353,7 @@ impl RoomSeat {
     /// Returns how the seat is to end after the inputs that have arrived, if no more will.
     pub(super) fn farewell(&self, now: Duration) -> Option<Farewell> {
         let said = self.connection.as_ref().and_then(|connection| connection.farewell);
-        let will_answer = self.connection.as_ref().is_some_and(|it| !it.is_legacy);
-        let is_over = |at| at <= now || !will_answer && !self.is_awaited();
+        let is_over = |at| at <= now || self.connection.is_none() && !self.is_awaited();
         said.or_else(|| self.replaced_at.is_some_and(is_over).then_some(Farewell::Drop))
     }
 
@@ -395,9 +383,7 @@ impl RoomSeat {
         let has_space = connection.input_cost < BACKLOG_MAX;
         match message {
             FromSeat::Input(json) if has_space => {
-                let is_resent = connection.is_legacy && self.awaited_until.is_some();
-                let arrival = if is_resent { Duration::ZERO } else { arrival };
-                connection.push(Input { json, arrival, is_resent });
+                connection.push(Input { json, arrival, is_resent: false });
             }
             FromSeat::Resent(age, json) if has_space => {
                 connection.push(Input { json, arrival: now.saturating_sub(age), is_resent: true });
@@ -430,17 +416,14 @@ impl RoomSeat {
         let Some(connection) = self.connection.as_mut().filter(|_| self.saved.is_some()) else {
             return;
         };
-        let Connection { port, is_legacy, told, told_allowance, .. } = connection;
+        let Connection { port, told, told_allowance, .. } = connection;
         if told.is_none() {
             *told = Some(Progress::default());
-            if !matches!(port, SeatPort::Remote(trunk, _) if !trunk.is_shared) {
-                port.send(ToSeat::Greeting { time: clock.now(), knows_player: self.has_backlog });
-            }
+            port.send(ToSeat::Greeting { time: clock.now(), knows_player: self.has_backlog });
             let handled = self.progress.handled;
-            let admitted = ToSeat::Admitted { handled, earlier: self.earlier_inputs };
-            port.send(if *is_legacy { ToSeat::Welcome(handled) } else { admitted });
+            port.send(ToSeat::Admitted { handled, earlier: self.earlier_inputs });
         }
-        if !*is_legacy && self.allowance > *told_allowance {
+        if self.allowance > *told_allowance {
             *told_allowance = self.allowance;
             port.send(ToSeat::Allowance(self.allowance));
         }
@@ -481,12 +464,12 @@ impl RoomSeat {
     fn send_progress(&mut self, limit: OutputId) {
         self.has_news = false;
         let (Some(connection), Some(saved)) = (&mut self.connection, &self.saved) else { return };
-        let Connection { port, is_legacy, told, is_told_of_successor, written, .. } = connection;
+        let Connection { port, told, is_told_of_successor, written, .. } = connection;
         let Some(told) = told else { return };
         if told.handled < saved.handled {
             port.send(ToSeat::Saved(saved.handled));
         }
-        if !*is_legacy && self.replaced_at.is_some() && !*is_told_of_successor {
+        if self.replaced_at.is_some() && !*is_told_of_successor {
             *is_told_of_successor = true;
             port.send(ToSeat::Replaced);
         }

@@ -22,13 +22,12 @@ use super::timeline::Stamp;
 use super::wire::{Ending, OutputId};
 use crate::api::{Arg, Error, Json, Result};
 
-/// The annex is stored as an output with this id. No seat refers to it, so release 0.5.0 skips it.
+/// The layout has no fields for the annex, for a state with a version, or for the notes on the
+/// state. They are stored as outputs with these ids, to which no seat refers.
 const ANNEX_ID: OutputId = (0, 0);
-/// A state with a version is stored in the same way, so that 0.5.0 refuses it.
 const STATE_ID: OutputId = (0, 1);
-/// So are the notes on the state, which releases up to 0.6.0 skip.
 const NOTES_ID: OutputId = (0, 2);
-/// An open call is stored with this failure, because 0.5.0 would take it for a player.
+/// An open call is stored as a seat that has failed with this text, which is part of the format.
 const OPEN_CALL: &str = "its host runs quorate 0.5.0, which knows no calls";
 
 #[derive(Default, Serialize, Deserialize)]

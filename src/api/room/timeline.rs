@@ -50,7 +50,7 @@ const CLIENT_CREDIT: Duration = Duration::from_secs(5);
 const RESTAMP_MIN: Duration = Duration::from_secs(2);
 const RESTAMP_MAX: Duration = Duration::from_secs(60);
 
-/// How far a room had got at a save. Release 0.6 writes none.
+/// How far a room had got at a save. The saves of release 0.6 and earlier have none.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Stamp {
     at: Duration,

@@ -1,8 +1,7 @@
 //! Multiplexes all player connections (*seats*) from one node to one host of game rooms over a
 //! single byte stream, the *trunk*. Each seat has a numbered channel on it.
 //!
-//! Ports append their frames to a buffer, and one task writes it and passes on what arrives. A peer
-//! of release 0.6 or earlier needs a stream for each seat, which is a trunk with a single channel.
+//! Ports append their frames to a buffer, and one task writes it and passes on what arrives.
 //!
 //! Invariants: reading never waits for a room or a player. Each channel bounds what it has in the
 //! buffer, and a congested trunk takes no new channel. When the task ends, all channels close.
@@ -12,8 +11,6 @@
 //! because each seat has limits of its own. Sharing has two costs. The frames are in one queue, so
 //! a large output delays the other seats for as long as it takes to send. And a trunk with 64 or
 //! more seats pauses for 1 to 2 ms after each write, so that messages share packets.
-//!
-//! Where each seat needs its own stream, one node can open 16,384 of those to another.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -39,12 +36,9 @@ const WRITE_PAUSE: Duration = Duration::from_millis(1);
 const READS_MAX: usize = 4096;
 /// The dialling end closes a trunk that has had no channel for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The channel of a stream that carries only one.
-const ONLY_CHANNEL: u64 = 1;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Trunk {
-    pub(super) is_shared: bool,
     state: Mutex<State>,
 }
 
@@ -74,7 +68,7 @@ impl Trunk {
     pub(super) fn open(&self, channel: u64, request: Request, seat: SeatPort) {
         self.change(|state| {
             state.changes.push((channel, Some(seat)));
-            self.encode(channel, &Frame::Open(Box::new(request)), &mut state.outgoing);
+            wire::append(&(channel, Frame::Open(Box::new(request))), &mut state.outgoing);
         });
     }
 
@@ -82,8 +76,8 @@ impl Trunk {
     pub(super) fn send(&self, frames: impl IntoIterator<Item = (u64, Frame)>) {
         let mut frames = frames.into_iter();
         self.change(|state| {
-            for (channel, frame) in &mut frames {
-                self.encode(channel, &frame, &mut state.outgoing);
+            for frame in &mut frames {
+                wire::append(&frame, &mut state.outgoing);
             }
         });
     }
@@ -91,7 +85,7 @@ impl Trunk {
     pub(super) fn close(&self, channel: u64) {
         self.change(|state| {
             state.changes.push((channel, None));
-            self.encode(channel, &Frame::Close, &mut state.outgoing);
+            wire::append(&(channel, Frame::Close), &mut state.outgoing);
         });
     }
 
@@ -106,16 +100,6 @@ impl Trunk {
         drop(state);
         if let Some(task) = task {
             task.wake();
-        }
-    }
-
-    fn encode(&self, channel: u64, frame: &Frame, buffer: &mut BytesMut) {
-        match frame {
-            _ if self.is_shared => wire::append(&(channel, frame), buffer),
-            Frame::Open(request) => wire::append(&**request, buffer),
-            Frame::FromSeat(message) => wire::append(message, buffer),
-            Frame::ToSeat(message) => wire::append(message, buffer),
-            Frame::SameOutput | Frame::Close => {}
         }
     }
 }
@@ -146,22 +130,9 @@ impl Drop for Pump {
 }
 
 impl Pump {
-    pub(super) fn new(wire: Wire, host: Option<Arc<Host>>, is_shared: bool) -> Self {
-        let trunk = Arc::new(Trunk { is_shared, state: Mutex::default() });
+    pub(super) fn new(wire: Wire, host: Option<Arc<Host>>) -> Self {
         let routes = IndexMap::default();
-        Self { trunk, wire, host, routes, last_output: None, is_pausing: false }
-    }
-
-    /// Serves a stream on which a single seat has presented `ticket`.
-    pub(super) async fn serve_seat(
-        host: Arc<Host>,
-        wire: Wire,
-        ticket: Ticket,
-        options: Option<Bytes>,
-    ) {
-        let mut pump = Self::new(wire, Some(host), false);
-        pump.attach(ONLY_CHANNEL, ticket, options);
-        pump.run().await;
+        Self { trunk: Arc::default(), wire, host, routes, last_output: None, is_pausing: false }
     }
 
     pub(super) async fn run(mut self) {
@@ -204,8 +175,7 @@ impl Pump {
         for (channel, seat) in changes {
             match seat {
                 Some(seat) => drop(self.routes.insert(channel, Route::Seat(seat))),
-                None if self.trunk.is_shared => drop(self.routes.swap_remove(&channel)),
-                None => return Poll::Ready(()),
+                None => drop(self.routes.swap_remove(&channel)),
             }
         }
         if self.is_pausing {
@@ -220,7 +190,7 @@ impl Pump {
     /// Passes on the frames that have arrived. Returns `None` if the stream is over.
     fn read(&mut self, context: &mut Context<'_>) -> Option<()> {
         for _ in 0..READS_MAX {
-            let Poll::Ready(frame) = self.poll_frame(context) else { return Some(()) };
+            let Poll::Ready(frame) = self.wire.poll_receive(context) else { return Some(()) };
             let (channel, frame) = frame?;
             self.dispatch(channel, frame)?;
         }
@@ -228,22 +198,12 @@ impl Pump {
         Some(())
     }
 
-    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<(u64, Frame)>> {
-        let wire = &mut self.wire;
-        let frame = match self.host {
-            _ if self.trunk.is_shared => return wire.poll_receive(context),
-            Some(_) => wire.poll_receive(context).map(|it| it.map(Frame::FromSeat)),
-            None => wire.poll_receive(context).map(|it| it.map(Frame::ToSeat)),
-        };
-        frame.map(|frame| Some((ONLY_CHANNEL, frame?)))
-    }
-
     /// Returns `None` if the peer has broken the protocol. A closed channel's frames are skipped.
     fn dispatch(&mut self, channel: u64, frame: Frame) -> Option<()> {
         match frame {
             Frame::Open(request) => {
                 let Request::Join(ticket, options) = *request else { return None };
-                self.attach(channel, ticket, Some(options));
+                self.attach(channel, ticket, options);
             }
             Frame::Close => drop(self.routes.swap_remove(&channel)),
             Frame::FromSeat(message) => {
@@ -272,7 +232,7 @@ impl Pump {
     }
 
     /// If the room is not here, the channel closes, and the seat looks for it again.
-    fn attach(&mut self, channel: u64, ticket: Ticket, options: Option<Bytes>) {
+    fn attach(&mut self, channel: u64, ticket: Ticket, options: Bytes) {
         let port = SeatPort::Remote(Arc::clone(&self.trunk), channel);
         let has_space = self.trunk.state.lock().outgoing.len() < CONGESTED;
         if has_space

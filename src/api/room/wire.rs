@@ -1,8 +1,8 @@
 //! The messages that other processes exchange with a host of game rooms, and their framing on a
 //! byte stream: offers of rooms, joins, inputs and outputs.
 //!
-//! Invariant: variants and fields keep their order, because two releases talk during a deploy. A
-//! [legacy](Wire::is_legacy) peer gets none of the variants that release 0.5.0 lacks.
+//! Invariant: variants and fields keep their order, because two releases talk during a deploy.
+//! Variants are encoded by their index, so one that is no longer sent leaves a placeholder.
 
 use std::fmt::Display;
 use std::future::poll_fn;
@@ -59,20 +59,23 @@ pub(super) fn shorten(reason: impl Display) -> String {
 /// A counter alone would go back with a crash. New outputs would then pass for received ones.
 pub(super) type OutputId = (u64, u64);
 
-/// A request to a host. Each but `Take` can begin a stream.
+/// A request to a host. `Join` begins a channel of a trunk, and `Propose` and `Vacate` a stream.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
-    /// [`FromSeat`] and [`ToSeat`] follow.
-    Attach(Ticket),
-    /// Asks whether the host can run this save, and reserves a place. Gets an [`Answer`].
-    Offer { room: String, save: Bytes },
+    Unused0,
+    Unused1,
     /// Tells the host to claim the offered room, and why it comes. Gets an [`Answer`].
     Take(Notice),
-    /// Like `Attach`, with the player's options. Release 0.5.0 lacks this and the following.
+    /// Has the player's options. [`FromSeat`] and [`ToSeat`] follow.
     Join(Ticket, Bytes),
-    /// Like `Offer`. Without `save`, the host reads the one in the cluster. With `needs_all_fields`,
-    /// it refuses a state of which it does not know every field.
-    Propose { room: String, save: Option<Bytes>, needs_all_fields: bool },
+    /// Asks whether the host can run this save, and reserves a place. Gets an [`Answer`]. Without
+    /// `save`, the host reads the one in the cluster. With `needs_all_fields`, it refuses a state
+    /// of which it does not know every field.
+    Propose {
+        room: String,
+        save: Option<Bytes>,
+        needs_all_fields: bool,
+    },
     /// Asks the host to delete this room now, if it has finished. Gets an [`Answer`].
     Vacate(String),
 }
@@ -113,14 +116,13 @@ pub(super) enum FromSeat {
     Leave,
     /// The seat will not connect again, so the room can forget it.
     Gone,
-    /// An input that was queued this long ago, before the stream began. Release 0.5.0 lacks this and
-    /// the following.
+    /// An input that was queued this long ago, before the channel began.
     Resent(Duration, Bytes),
     /// No more `Resent` follows.
     CaughtUp,
     /// Like `Leave`, but the player may reconnect.
     Drop,
-    /// The last output arrived this long ago. Release 0.6 lacks this and the following.
+    /// The last output arrived this long ago.
     LastOutput(OutputId, Duration),
     /// The client says that it first sent the preceding input at this time of the room's clock.
     FirstSent(Duration),
@@ -130,15 +132,14 @@ pub(super) enum FromSeat {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum ToSeat {
-    /// The room has handled this many inputs, and expects the next one.
-    Welcome(u64),
+    Unused0,
     Output(OutputId, Bytes),
     /// The room's save includes this many inputs.
     Saved(u64),
     Moved(NodeId),
     End(Ending),
-    /// Like `Welcome`, with the number of inputs from the player's earlier seats. Release 0.5.0 lacks
-    /// this and the following.
+    /// Welcomes the seat. The room has `handled` this many inputs, and expects the next one. It also
+    /// had `earlier` inputs from the player's former seats.
     Admitted {
         handled: u64,
         earlier: u64,
@@ -148,7 +149,7 @@ pub(super) enum ToSeat {
     /// The player has joined again. The seat is to send its last inputs, and then `Drop`.
     Replaced,
     /// Precedes `Admitted`, with the room's time, and whether it remembers an earlier seat of the
-    /// player. Release 0.6 lacks this.
+    /// player.
     Greeting {
         time: Duration,
         knows_player: bool,
@@ -171,10 +172,10 @@ pub(super) enum Ending {
     Unreadable(String),
     /// The game has panicked, or its state cannot be saved.
     Failed(String),
-    /// Release 0.5.0 lacks this and the following. They refuse a join, so no save has them.
+    /// This and the next two refuse a join, so no save has them.
     Refused(String),
     Locked,
-    /// `Room::authenticate` has taken too long, or cannot decide now. Release 0.6 lacks this.
+    /// `Room::authenticate` has taken too long, or cannot decide now.
     Unchecked,
     /// The seat has harmed a host. Only its own process finds that, so this is never sent or stored.
     Harmful(String),
@@ -182,20 +183,11 @@ pub(super) enum Ending {
 
 impl Ending {
     pub(super) fn blame(&self) -> Option<Blame> {
-        // Saves and releases up to 0.7 have no field for this, so the reason ends with a marker.
+        // Saves have no field for this, so the reason ends with a marker.
         if matches!(self, Self::Failed(reason) if reason.ends_with(OF_WHOLE_ROOM)) {
             return Some(Blame::Room);
         }
         matches!(self, Self::Harmful(_)).then_some(Blame::Seat)
-    }
-}
-
-impl Ending {
-    pub(super) fn for_legacy_seat(self) -> Self {
-        if let Self::Refused(reason) = &self {
-            return Self::Failed(format!("the join is refused: {reason}"));
-        }
-        if self == Self::Locked { Self::Full } else { self }
     }
 }
 
@@ -211,16 +203,14 @@ pub(super) fn append(message: &impl Serialize, buffer: &mut BytesMut) {
 /// A byte stream that carries messages, each behind its length.
 #[derive(Debug)]
 pub(super) struct Wire {
-    /// Whether the peer runs release 0.5.0.
-    pub(super) is_legacy: bool,
     stream: ByteStream,
     incoming: BytesMut,
     outgoing: BytesMut,
 }
 
 impl Wire {
-    pub(super) fn new(stream: ByteStream, is_legacy: bool) -> Self {
-        Self { is_legacy, stream, incoming: BytesMut::new(), outgoing: BytesMut::new() }
+    pub(super) fn new(stream: ByteStream) -> Self {
+        Self { stream, incoming: BytesMut::new(), outgoing: BytesMut::new() }
     }
 
     pub(super) fn peer(&self) -> NodeId {

@@ -129,22 +129,6 @@ async fn players_outlast_the_process_that_gives_out_places() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_player_meets_one_for_whom_an_older_release_creates_a_room() {
-    let (fleet, handles) = distant_hosts::<Lobby<2>>().await;
-    let key = format!("quorate:open:lobby:{:032x}", xxhash_rust::xxh3::xxh3_128(b"null"));
-    let older = fleet.node(0);
-    let _turn = older.claim(key.as_bytes()).await.unwrap().unwrap();
-    let join = |player| handles[1].join_or_create(player, (), (), || Lobby);
-    assert!(timeout(secs(1), join("cancelled")).await.is_err());
-    let create = async {
-        sleep(secs(3)).await;
-        handles[0].create("old", Lobby).await.unwrap();
-        older.db().hset(&key, "old", "").await.unwrap();
-    };
-    assert_eq!(tokio::join!(join("ann"), create).0.unwrap().room_id(), "old");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_creator_who_stalls_holds_up_no_other_player() {
     let fleet = Fleet::start(1).await.unwrap();
     let rooms = fleet.node(0).rooms::<Lobby<4>>("lobby").await.unwrap();

@@ -3,10 +3,6 @@
 //!
 //! The first process that needs it takes its *claim* (a cluster-wide lock), and runs it until it is
 //! idle. It stores nothing: if it ends, its players ask the next one.
-//!
-//! Release 0.6.0 asks no matchmaker, and creates rooms under another claim, the *creation lock*.
-//! Invariant: a room that the waiting players cannot fill is created only with the creation lock,
-//! so that the players of both releases meet.
 
 use std::time::Duration;
 
@@ -37,11 +33,10 @@ enum Event {
 
 struct Matchmaker {
     node: Node,
-    /// The name of the hash of open rooms, and of the creation lock.
+    /// The name of the hash of open rooms.
     key: String,
     queue: Queue,
     replies: OrdMap<Ticket, oneshot::Sender<Assignment>>,
-    creation_lock: Option<Claim>,
     /// The first part of the last id. It grows, so that ids sort by age.
     serial: u64,
     rng: StdRng,
@@ -64,7 +59,6 @@ pub(super) async fn connect(kind: &Kind, filter: &str) -> Result<Option<Conversa
             key: super::key(kind, filter),
             queue: Queue::new(kind.rules.max_clients),
             replies: OrdMap::new(),
-            creation_lock: None,
             serial: claim.epoch(),
             rng: StdRng::from_seed(node::random()?),
         };
@@ -117,37 +111,26 @@ impl Matchmaker {
                     }
                 }
             }
-            while self.queue.has_waiting()
-                && self.give_out_places().await?
-                && let Some(creation_lock) =
-                    self.node.take_claim(self.key.as_bytes(), Claim::KEEP, false).await?
-            {
-                self.serial = self.serial.max(creation_lock.epoch());
-                self.creation_lock = Some(creation_lock);
-            }
-            if !self.queue.needs_creation_lock() {
-                self.creation_lock = None;
+            if self.queue.has_waiting() {
+                self.give_out_places().await?;
             }
         }
     }
 
-    /// Returns `true` if a creation waits for the creation lock.
-    async fn give_out_places(&mut self) -> Result<bool> {
-        let open: Vec<(String, String)> = self.node.db().hgetall(&self.key).await?;
-        let open = open.into_iter().map(|(id, taken)| (id, taken.parse().ok())).collect();
+    async fn give_out_places(&mut self) -> Result<()> {
+        let open: Vec<(String, usize)> = self.node.db().hgetall(&self.key).await?;
+        let open = open.into_iter().collect();
         let mut new_id = || {
             self.serial += 1;
             format!("{:x}{:08x}", self.serial, self.rng.random::<u32>())
         };
-        let plan =
-            self.queue.plan(Instant::now(), &open, self.creation_lock.is_some(), &mut new_id);
-        for (ticket, assignment) in plan.assignments {
+        for (ticket, assignment) in self.queue.plan(Instant::now(), &open, &mut new_id) {
             if let Some(reply) = self.replies.remove(&ticket) {
                 // A player who has gone reports that next.
                 let _nobody_waits = reply.send(assignment);
             }
         }
-        Ok(plan.wants_creation_lock)
+        Ok(())
     }
 }
 

@@ -20,8 +20,10 @@ const CREATIONS_MAX: usize = 128;
 
 /// Names a player in the queue: the time of the call, and a serial number.
 pub(super) type Ticket = (Instant, u64);
-/// The rooms that take players, with their taken places. Hosts of release 0.6.0 give no number.
-pub(super) type OpenRooms = OrdMap<String, Option<usize>>;
+/// The rooms that take players, with their taken places.
+pub(super) type OpenRooms = OrdMap<String, usize>;
+/// What each of some waiting players is to do.
+pub(super) type Plan = Vec<(Ticket, Assignment)>;
 
 /// A room to which players have been sent.
 struct Filling {
@@ -30,21 +32,12 @@ struct Filling {
     ordered_at: Instant,
     /// The player who is creating it.
     creator: Option<Ticket>,
-    /// Whether it is created for fewer players than it takes.
-    needs_creation_lock: bool,
     refusal: Option<Report>,
 }
 
 impl Filling {
     const fn new(taken: usize, now: Instant) -> Self {
-        Self {
-            taken,
-            joining: 0,
-            ordered_at: now,
-            creator: None,
-            needs_creation_lock: false,
-            refusal: None,
-        }
+        Self { taken, joining: 0, ordered_at: now, creator: None, refusal: None }
     }
 
     /// Returns `false` once the room or its creator seems to hang, and must not hold up the others.
@@ -61,13 +54,6 @@ struct Locking {
     size: usize,
     /// How many rooms have borne that out. Only so many are filled at a time.
     rooms: usize,
-}
-
-#[derive(Default)]
-pub(super) struct Plan {
-    pub(super) assignments: Vec<(Ticket, Assignment)>,
-    /// Whether a creation waits for the creation lock.
-    pub(super) wants_creation_lock: bool,
 }
 
 #[derive(Default)]
@@ -93,10 +79,6 @@ impl Queue {
         self.waiting.is_empty() && self.joining.is_empty()
     }
 
-    pub(super) fn needs_creation_lock(&self) -> bool {
-        self.rooms.values().any(|room| room.creator.is_some() && room.needs_creation_lock)
-    }
-
     pub(super) fn add(&mut self, ticket: Ticket, tried: OrdSet<String>) {
         self.waiting.insert(ticket, tried);
     }
@@ -117,13 +99,11 @@ impl Queue {
         self.joining.remove(&ticket);
     }
 
-    /// Gives out places. `open` must have been read after the last report, and after taking the
-    /// creation lock.
+    /// Gives out places. `open` must have been read after the last report.
     pub(super) fn plan(
         &mut self,
         now: Instant,
         open: &OpenRooms,
-        has_creation_lock: bool,
         new_id: &mut dyn FnMut() -> String,
     ) -> Plan {
         self.settle(open);
@@ -131,30 +111,24 @@ impl Queue {
         // Rooms with players come first, so that nobody waits alone beside an older, empty room.
         for wants_empty in [false, true] {
             for (id, taken) in open {
-                let is_empty = *taken == Some(0) && !self.rooms.contains_key(id);
+                let is_empty = *taken == 0 && !self.rooms.contains_key(id);
                 if is_empty != wants_empty {
                     continue;
                 }
                 if !self.has_waiting() || is_empty && self.next_founder(now).is_none() {
                     break;
                 }
-                self.fill(id, taken.unwrap_or(0), now, &mut plan);
+                self.fill(id, *taken, now, &mut plan);
             }
         }
         while self.creations() < CREATIONS_MAX
-            && let Some((ticket, players)) = self.next_founder(now)
+            && let Some(ticket) = self.next_founder(now)
         {
-            let needs_creation_lock = players < self.size();
-            if needs_creation_lock && !has_creation_lock {
-                plan.wants_creation_lock = true;
-                break;
-            }
             let id = new_id();
-            let room =
-                Filling { creator: Some(ticket), needs_creation_lock, ..Filling::new(0, now) };
+            let room = Filling { creator: Some(ticket), ..Filling::new(0, now) };
             self.rooms.insert(id.clone(), room);
             self.send(ticket, &id, 0, now);
-            plan.assignments.push((ticket, Assignment::Create(id)));
+            plan.push((ticket, Assignment::Create(id)));
         }
         plan
     }
@@ -171,7 +145,7 @@ impl Queue {
     fn settle(&mut self, open: &OpenRooms) {
         self.rooms.retain(|id, room| {
             let listed = open.get(id);
-            if let Some(Some(taken)) = listed {
+            if let Some(taken) = listed {
                 // A lower number means that players have left. A higher one includes some who are joining.
                 room.taken = room.taken.min(*taken);
             }
@@ -205,7 +179,7 @@ impl Queue {
         let tickets: Vec<_> = players.map(|(ticket, _)| *ticket).take(free).collect();
         for ticket in tickets {
             self.send(ticket, id, taken, now);
-            plan.assignments.push((ticket, Assignment::Join(id.to_owned())));
+            plan.push((ticket, Assignment::Join(id.to_owned())));
         }
     }
 
@@ -217,8 +191,8 @@ impl Queue {
         self.joining.insert(ticket, id.to_owned());
     }
 
-    /// Returns the player who may begin an empty room, and how many have no place in sight.
-    fn next_founder(&self, now: Instant) -> Option<(Ticket, usize)> {
+    /// Returns the player who may begin an empty room.
+    fn next_founder(&self, now: Instant) -> Option<Ticket> {
         let busy = || self.rooms.values().filter(|room| room.is_busy(now));
         let provided_for = busy().filter(|room| room.creator.is_some()).count() * (self.size() - 1);
         let ticket = *self.waiting.keys().nth(provided_for)?;
@@ -228,6 +202,6 @@ impl Queue {
         }
         let uncertain = provided_for + busy().map(|room| room.joining).sum::<usize>();
         let has_reserve = uncertain == 0 || players >= uncertain + 2 * self.size();
-        (has_reserve || now >= ticket.0 + HOLD_BACK_MAX).then_some((ticket, players))
+        (has_reserve || now >= ticket.0 + HOLD_BACK_MAX).then_some(ticket)
     }
 }
