@@ -66,7 +66,6 @@
 #[doc(hidden)]
 pub mod admin;
 mod api;
-mod log_filter;
 pub mod node;
 mod server;
 
@@ -105,7 +104,6 @@ pub use self::api::{
 pub use self::command::StreamId;
 #[doc(inline)]
 pub use self::consensus::Receipt;
-pub use self::log_filter::log_filter;
 #[doc(inline)]
 pub use self::node::{Config, Node};
 #[doc(inline)]

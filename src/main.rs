@@ -32,8 +32,6 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Some(Command::Admin(command)) => command.run(),
-        Some(Command::Restore(restore)) => restore.run(),
-        Some(Command::Chaos(chaos)) => chaos.run(),
         Some(Command::CheckConfig(flags)) => cli::settings::check_config(&flags.file)
             .and_then(|()| cli::answer(&format!("{}: ok\n", flags.file.display()))),
         Some(Command::Follow(flags)) if flags.url.is_none() => {
@@ -65,8 +63,9 @@ fn log_to_stderr(default: &str) -> Result<(), Failure> {
     use tracing_subscriber::EnvFilter;
     let usage_error = |message: String| Failure::Usage(format!("QUORATE_LOG: {message}"));
     let filter = match std::env::var("QUORATE_LOG") {
-        Ok(text) if text != "info" => EnvFilter::try_new(quorate::log_filter(&text))
-            .map_err(|error| usage_error(error.to_string()))?,
+        Ok(text) if text != "info" => {
+            EnvFilter::try_new(text).map_err(|error| usage_error(error.to_string()))?
+        }
         Ok(_) => EnvFilter::new(INFO_FILTER),
         Err(std::env::VarError::NotPresent) => EnvFilter::new(default),
         Err(error @ std::env::VarError::NotUnicode(_)) => {

@@ -19,18 +19,7 @@ const NODE_SELECTION_HELP: &str = "Without --http, --url or --cluster, this asks
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]
-    pub(super) command: AnyCommand,
-}
-
-/// The commands of `npx quorate`.
-#[derive(Debug, Subcommand)]
-pub(super) enum AnyCommand {
-    #[command(flatten)]
-    Basic(Command),
-    /// Replace the state of a stopped cluster with a backup
-    Restore(Restore),
-    /// Run a game several times on this machine, under cuts, delays and crashes
-    Chaos(super::Chaos),
+    pub(super) command: Command,
 }
 
 /// The arguments of `restore`.
@@ -186,6 +175,10 @@ pub enum Command {
     /// It lists what it will delete, and asks first. Without a terminal it needs `--yes`. Without
     /// an argument, it chooses the fleet of `QUORATE_URL`, or else the machine's only state.
     Reset(Reset),
+    /// Replace the state of a stopped cluster with a backup
+    Restore(Restore),
+    /// Run a game several times on this machine, under cuts, delays and crashes
+    Chaos(super::Chaos),
 }
 
 /// The arguments of `reset`.

@@ -92,14 +92,6 @@ impl Command {
             Self::Recover(flags) => answer(&recover::recover(flags)?),
             Self::Reset(flags) => answer(&reset::reset(flags, &target::Environment::read())?),
             Self::Backup(flags) => answer(&backup::backup(flags)?),
-        }
-    }
-}
-
-impl arguments::AnyCommand {
-    fn run(&self) -> Result<(), Failure> {
-        match self {
-            Self::Basic(command) => command.run(),
             Self::Restore(restore) => restore.run(),
             Self::Chaos(chaos) => chaos.run(),
         }

@@ -68,12 +68,8 @@ pub(crate) enum Command {
     Serve(Box<Serve>),
     /// Run a whole cluster in one process, to try quorate
     Dev(Dev),
-    /// Run a game several times on this machine, under cuts, delays and crashes
-    Chaos(quorate::admin::Chaos),
     #[command(flatten)]
     Admin(quorate::admin::Command),
-    /// Replace the state of a stopped cluster with a backup
-    Restore(quorate::admin::Restore),
     /// Migrate from a running Redis to the cluster, or back, without downtime.
     ///
     /// With a Redis URL, this runs a node with a bridge, which copies keys and functions from Redis

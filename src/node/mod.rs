@@ -165,9 +165,9 @@ pub(crate) use self::ports::PortNumber;
 use self::ports::Ports;
 use self::quorum::Quorum;
 use self::reads::LocalCopy;
-use self::redis_endpoints::RedisEndpoints;
 #[doc(hidden)]
-pub use self::redis_endpoints::{RedisEndpoint, RedisEndpoint as Door};
+pub use self::redis_endpoints::RedisEndpoint;
+use self::redis_endpoints::RedisEndpoints;
 #[doc(hidden)]
 pub use self::requests::{Consistency, Interrupt};
 use self::rooms::RoomIndex;

@@ -175,31 +175,6 @@ impl Node {
     }
 }
 
-/// The earlier names of these methods.
-#[doc(hidden)]
-impl Node {
-    /// See [`Node::advertise_redis_endpoint`].
-    pub async fn tell_door(&self, address: Option<SocketAddr>) {
-        self.advertise_redis_endpoint(address).await;
-    }
-
-    /// See [`Node::redis_endpoints`].
-    #[must_use]
-    pub fn doors(&self) -> Vec<RedisEndpoint> {
-        self.redis_endpoints()
-    }
-
-    /// See [`Node::all_redis_endpoints`].
-    pub async fn all_doors(&self) -> Vec<RedisEndpoint> {
-        self.all_redis_endpoints().await
-    }
-
-    /// See [`Node::redis_endpoints_other_than`].
-    pub async fn doors_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
-        self.redis_endpoints_other_than(known).await
-    }
-}
-
 /// Returns `true` if a live node on the given machine announces a port.
 #[derive(Serialize, Deserialize)]
 pub(super) struct IsPortAnnounced {

@@ -33,7 +33,7 @@ const LAYERS: &[&[&str]] = &[
     &["cluster/light"],
     &["cluster"],
     &["node/listings"],
-    &["node", "log_filter"],
+    &["node"],
     &["node/rendezvous", "server/migration", "api/testbed"],
     &["server/resp", "server/http", "api/presence"],
     &["server"],

@@ -25,7 +25,7 @@ pub(crate) fn init(variables: &Variables) {
 fn install(level: Option<String>) {
     let level = level.unwrap_or_else(|| DEFAULT_FILTER.to_owned());
     let level = if level == "info" { INFO_FILTER.to_owned() } else { level };
-    let (filter, parse_error) = match quorate::log_filter(&level).parse::<Targets>() {
+    let (filter, parse_error) = match level.parse::<Targets>() {
         Ok(filter) => (filter, None),
         Err(error) => (DEFAULT_FILTER.parse().unwrap_or_default(), Some(error)),
     };

@@ -10,7 +10,7 @@ use quorate_net::transport::Secret;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::arguments::{AnyCommand, Arguments, NodeSelector};
+use super::arguments::{Arguments, NodeSelector};
 use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::Environment;
@@ -84,11 +84,6 @@ fn any_port() -> SocketAddr {
 }
 
 fn parse(line: &str) -> Result<Command, clap::Error> {
-    let AnyCommand::Basic(command) = parse_any(line)? else { panic!("{line}") };
-    Ok(command)
-}
-
-fn parse_any(line: &str) -> Result<AnyCommand, clap::Error> {
     Arguments::try_parse_from(format!("quorate {line}").split_whitespace()).map(|it| it.command)
 }
 
@@ -271,7 +266,7 @@ fn restore_replaces_the_state_of_a_stopped_cluster() {
     let file = machine.folder.path().join("backup").display().to_string();
     let restore = |words: String| {
         let line = format!("restore --yes {words}");
-        let Ok(AnyCommand::Restore(it)) = parse_any(&line) else { panic!("{line}") };
+        let Ok(Command::Restore(it)) = parse(&line) else { panic!("{line}") };
         it.restore(&machine.environment).unwrap_or_else(|failure| failure.text().to_owned())
     };
     let value_at_next_start = |options| {

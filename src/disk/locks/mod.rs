@@ -29,8 +29,6 @@ use quorate_base::time::Timestamp;
 
 pub use self::error::Error;
 pub use self::evidence::{Claim, Evidence};
-/// The earlier name of [`LockGuard`].
-pub use self::folder::LockGuard as Turn;
 pub use self::folder::{Folder, LockGuard, Share};
 #[doc(hidden)]
 pub use self::kernel::{KernelLocks, LockMark};

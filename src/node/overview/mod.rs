@@ -89,9 +89,6 @@ pub struct NodeAnswer {
     pub error: Option<String>,
 }
 
-/// The earlier name of [`NodeAnswer`].
-pub use self::NodeAnswer as Told;
-
 fn channel(node: NodeId) -> String {
     format!("quorate:node:{node}")
 }

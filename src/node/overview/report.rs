@@ -7,8 +7,8 @@
 use serde::Serialize;
 
 use crate::node::status::{
-    ManagerStatus, MessagesStatus, PeerStreamStatus, RaftStatus, RequestsStatus,
-    State, SubscribersStatus,
+    ManagerStatus, MessagesStatus, PeerStreamStatus, RaftStatus, RequestsStatus, State,
+    SubscribersStatus,
 };
 use crate::node::{Node, system};
 

@@ -10,8 +10,7 @@ use quorate_cluster::StoreStatus;
 
 use crate::node::meter::CLASSES;
 use crate::node::status::{
-    MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status,
-    SubscribersStatus,
+    MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
 };
 use crate::node::system;
 

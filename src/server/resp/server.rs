@@ -194,8 +194,7 @@ impl Server {
         let to_error = |source| Error::Bind { address, source };
         let listener = TcpListener::bind(address).await.map_err(to_error)?;
         let listeners = Listeners::new(listener, &config)?;
-        Self::start(listeners, backend, bridge, (config, password), true)
-            .map_err(to_error)
+        Self::start(listeners, backend, bridge, (config, password), true).map_err(to_error)
     }
 
     /// Serves `listener` as a standalone Redis, without announcing it to other nodes.

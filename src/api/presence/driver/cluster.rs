@@ -89,15 +89,7 @@ impl ClusterDriver {
 
     /// Removes a room if its row names `process_id`, so that a former owner cannot remove its
     /// successor's row. Returns `true` if the room was removed.
-    ///
-    /// # Errors
-    /// As [`Driver::remove`].
-    #[doc(hidden)]
-    pub async fn remove_of(&self, room_id: &str, process_id: &str) -> Result<bool, Error> {
-        self.remove_expecting(room_id, process_id, None).await
-    }
-
-    /// Like [`Self::remove_of`], but needs no read if the stored row is `expected`.
+    /// It needs no read if the stored row is `expected`.
     ///
     /// # Errors
     /// As [`Driver::remove`].

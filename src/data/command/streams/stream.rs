@@ -23,9 +23,6 @@ pub enum TrimRule {
     From(StreamId),
 }
 
-/// The earlier name of [`TrimRule`].
-pub use self::TrimRule as Kept;
-
 /// The trimming options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trim {

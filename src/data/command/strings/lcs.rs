@@ -26,9 +26,6 @@ pub enum LcsOutput {
     },
 }
 
-/// The earlier name of [`LcsOutput`].
-pub use self::LcsOutput as Told;
-
 /// Finds the longest common subsequence of two strings.
 ///
 /// ```text

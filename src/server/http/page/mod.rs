@@ -26,7 +26,6 @@ use axum::routing::get;
 use axum::{Json, Router};
 use quorate_base::ordered::OrdMap;
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 use self::admission::{Admission, admit};
 use super::Config;

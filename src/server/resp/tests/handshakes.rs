@@ -155,9 +155,8 @@ async fn auth_without_a_configured_password() {
 
 #[tokio::test]
 async fn bind_rejects_unsafe_or_invalid_config() {
-    let bind = |config: Config| {
-        Server::bind_backend(FakeNode::new(Patterns::default()), None, config)
-    };
+    let bind =
+        |config: Config| Server::bind_backend(FakeNode::new(Patterns::default()), None, config);
     let everywhere = Config { listen: SocketAddr::from(([0, 0, 0, 0], 0)), ..Config::default() };
     let error = bind(everywhere.clone()).await.unwrap_err();
     assert!(error.to_string().contains("resp.password_file"), "{error}");
