@@ -1,7 +1,7 @@
 //! Sends operator requests to a node's cluster port, using the secret but without joining.
 //!
 //! `node/operator.rs` is the server side. The client opens no session and does not gossip, so it
-//! never becomes a voter. A 0.2.0 node sees only a handshake: no byte stream is opened to it.
+//! never becomes a voter.
 
 use std::io::{self, Read};
 use std::net::{SocketAddr, UdpSocket};

@@ -9,7 +9,7 @@
 //! neither in the log nor visible at the Redis port.
 //!
 //! The lock is Colyseus' own counter of the joins that wait for a new room. So it also excludes
-//! processes that use the Redis port or an earlier release. It only avoids needless rooms: a caller
+//! processes that use the Redis port. It only avoids needless rooms: a caller
 //! that has waited for too long goes on as if it held the lock, as in Colyseus.
 //!
 //! A crowd would try the same room, and move on to the next together. So a player whom several rooms
@@ -108,8 +108,7 @@ pub enum Accuracy {
     Counted,
 }
 
-/// The query. A gateway of release 0.7.0 cannot answer. A repeat may have to wait until the lock
-/// that the first run has taken expires.
+/// The query. A repeat may have to wait until the lock that the first run has taken expires.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct MatchRoom {
     pub(crate) table: Table,
@@ -166,16 +165,12 @@ impl Query for MatchRoom {
 }
 
 impl MatchRoom {
-    /// Runs the query here or at the gateway. Returns `None` if the gateway does not know it.
-    pub(crate) async fn execute(
-        &self,
-        node: &Node,
-        deadline: Instant,
-    ) -> Outcome<Option<MatchResult>> {
+    /// Runs the query here or at the gateway.
+    pub(crate) async fn execute(&self, node: &Node, deadline: Instant) -> Outcome<MatchResult> {
         let started = Instant::now();
-        let found = node.query_if_known(self, deadline).await;
+        let found = node.query_by(self, deadline).await;
         node.0.latencies.record(1, usize::from(found.is_err()), started.elapsed());
-        Ok(found?.transpose())
+        found
     }
 
     /// Returns a room from this node's own copy, if it has one and the query allows that.

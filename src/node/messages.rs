@@ -292,8 +292,9 @@ impl Node {
     /// are refused.
     ///
     /// # Errors
-    /// Returns [`Error::Refused`](tunnel::Error::Refused) if the service has no listener or the node runs release 0.2.0,
-    /// and [`Error::Unreachable`](tunnel::Error::Unreachable) if the node is not a member or does not reply within 5 s.
+    /// Returns [`Error::Refused`](tunnel::Error::Refused) if the service has no listener, and
+    /// [`Error::Unreachable`](tunnel::Error::Unreachable) if the node is not a member or does not
+    /// reply within 5 s.
     ///
     /// # Cancel safety
     /// This method is cancel safe, though the peer may see a stream that closes immediately.

@@ -150,22 +150,6 @@ impl Node {
             }
         })
     }
-
-    /// Like [`Node::query_by`], but returns `None` if the gateway cannot read the query, as that of
-    /// an earlier release may not.
-    pub(super) fn query_if_known<'a, Q: Query>(
-        &'a self,
-        query: &'a Q,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<Option<Q::Answer>, Error>> {
-        Box::pin(async move {
-            match hold_or_try(self.consensus(), self.quorum(), query, Some(deadline)).await? {
-                Ok(Source::Copy(_copy)) => query.run(self, deadline).await.map(Some),
-                Ok(Source::Gateway(answer)) => Ok(Some(answer)),
-                Err(_unreadable) => Ok(None),
-            }
-        })
-    }
 }
 
 /// Returns a guard for this node's copy if it has or gets one, and else the gateway's answer.
@@ -177,29 +161,19 @@ pub(super) async fn hold_or_ask<Q: Query>(
     query: &Q,
     deadline: Option<Instant>,
 ) -> Result<Source<Q::Answer>, Error> {
-    hold_or_try(consensus, quorum, query, deadline).await?.map_err(|error| {
-        tracing::error!(query = ?Q::TAG, %error, "a query to the gateway failed");
-        Error::TryAgain
-    })
-}
-
-/// The inner error says why the query or its answer cannot be decoded.
-async fn hold_or_try<Q: Query>(
-    consensus: &Consensus,
-    quorum: &Quorum,
-    query: &Q,
-    deadline: Option<Instant>,
-) -> Result<Result<Source<Q::Answer>, String>, Error> {
     loop {
         if let Some(copy) = consensus.hold_copy() {
-            return Ok(Ok(Source::Copy(copy)));
+            return Ok(Source::Copy(copy));
         }
         let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
         let encoded = codec::encode(&(Q::TAG, time_left, query));
         let answer = consensus.ask_gateway(encoded, deadline).await;
         match answer.map_err(|error| quorum.read_error(error))?.map(decode_answer) {
-            Some(Ok(answer)) => return Ok(Ok(Source::Gateway(answer))),
-            Some(Err(Failure::Unreadable(error))) => return Ok(Err(error)),
+            Some(Ok(answer)) => return Ok(Source::Gateway(answer)),
+            Some(Err(Failure::Unreadable(error))) => {
+                tracing::error!(query = ?Q::TAG, %error, "a query to the gateway failed");
+                return Err(Error::TryAgain);
+            }
             Some(Err(Failure::Unavailable)) => sleep(RETRY_DELAY).await,
             // This node's role has changed.
             None => {}

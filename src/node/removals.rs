@@ -148,7 +148,7 @@ impl Remover<'_> {
             }
             let targets = joint.iter().map(|(_, it)| Target::of(it));
             let values = targets.map(|it| (it.database, it.key, it.element)).collect();
-            // A gateway of release 0.5.0 cannot answer. All of them then count as shared.
+            // Without an answer, all of them count as shared.
             let answers = self.node.query(OwnsAlone { session, values }).await.unwrap_or_default();
             for (at, entry @ (_, item)) in joint.into_iter().enumerate() {
                 if answers.get(at) == Some(&true) {

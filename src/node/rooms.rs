@@ -85,7 +85,7 @@ impl Query for LocateRooms {
     }
 }
 
-/// Searches another table than the default one. A gateway of release 0.7.0 cannot answer.
+/// Searches another table than the default one.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SearchTable(Table, Search);
 
@@ -109,7 +109,7 @@ fn hash_of(reply: &Reply) -> Hash {
     hash
 }
 
-/// A [`TableSessions`] for the default table.
+/// A [`TableSessions`] for the default table, as light nodes of release 0.8.0 send it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct RoomSessions {
     process_id: String,
@@ -124,8 +124,7 @@ impl Query for RoomSessions {
     }
 }
 
-/// Asks to which sessions the first room of a process is bound. A gateway of release 0.7.0 cannot
-/// answer.
+/// Asks to which sessions the first room of a process is bound.
 #[derive(Serialize, Deserialize)]
 pub(super) struct TableSessions {
     table: Table,
@@ -293,24 +292,8 @@ impl RoomTable<'_> {
         if self.table.is_default() {
             return self.metered(self.node.query_by(&FindRooms(search.clone()), deadline)).await;
         }
-        self.metered(Box::pin(self.search_table(search, deadline))).await
-    }
-
-    /// Fetches all rows and searches them here, if the gateway knows only the default table.
-    async fn search_table_here(self, search: &Search, deadline: Instant) -> Outcome<Rows> {
-        let command = HashCommand::GetAll { key: self.table.key.clone() };
-        let requests = vec![Request::One(Operation::new(self.table.database, command.into()))];
-        let reply =
-            self.node.execute_by(requests, deadline).await.pop().ok_or(Error::Stopped)??;
-        Ok(self.node.0.rooms.search_reply(self.table, search, reply).await)
-    }
-
-    async fn search_table(self, search: &Search, deadline: Instant) -> Outcome<Rows> {
         let query = SearchTable(self.table.clone(), search.clone());
-        match self.node.query_if_known(&query, deadline).await? {
-            Some(rows) => Ok(rows),
-            None => self.search_table_here(search, deadline).await,
-        }
+        self.metered(self.node.query_by(&query, deadline)).await
     }
 
     /// Like [`Self::find_rooms`], but `clients` may be outdated unless the search uses it.
@@ -344,21 +327,14 @@ impl RoomTable<'_> {
         Ok(found?.map(|Rows(rows)| rows))
     }
 
-    /// Returns the sessions to which the first room of a process is bound, or `None` if the gateway
-    /// cannot tell. Bindings to Redis connections do not count.
+    /// Returns the sessions to which the first room of a process is bound. Bindings to Redis connections do not count.
     pub(crate) async fn room_sessions(
         self,
         process_id: &str,
         deadline: Instant,
-    ) -> Outcome<Option<Vec<SessionId>>> {
-        let process_id = process_id.to_owned();
-        let answer = if self.table.is_default() {
-            Some(self.node.query_by(&RoomSessions { process_id }, deadline).await?)
-        } else {
-            let query = TableSessions { table: self.table.clone(), process_id };
-            self.node.query_if_known(&query, deadline).await?
-        };
-        Ok(answer.transpose())
+    ) -> Outcome<Vec<SessionId>> {
+        let query = TableSessions { table: self.table.clone(), process_id: process_id.to_owned() };
+        self.node.query_by(&query, deadline).await
     }
 
     /// Withdraws this node's listings of `process_id`: that of `room_id`, or else all. For a removal

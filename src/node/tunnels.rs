@@ -91,7 +91,7 @@ impl ByteStreams {
     ) -> io::Result<Vec<u8>> {
         let mut stream = match timeout(QUERY_IDLE_TIMEOUT, self.connect(node, service)).await? {
             Ok(stream) => stream,
-            // The node does not listen, or runs release 0.2.0.
+            // The node does not listen, or takes no more streams.
             Err(Error::Refused(_) | Error::NoListener(_)) => return Ok(Vec::new()),
             Err(error) => return Err(io::Error::other(error)),
         };

@@ -138,7 +138,7 @@ impl DriverCall {
             Self::Seek { conditions, sort, options } => {
                 let search = (&Conditions::parse(&conditions)?, &parse_sort(&sort)?);
                 let SeekOptions { refused, accuracy, lock } = parse(&options)?;
-                driver.seek(search, refused, accuracy, lock).await?.map_or(Value::Null, found_value)
+                found_value(driver.seek(search, refused, accuracy, lock).await?)
             }
             Self::Unlock(lock) => Value::Boolean(driver.unlock(&parse(&lock)?).await?),
             Self::WithUnlock(write, lock) => {

@@ -23,7 +23,7 @@ const RENDER_PAID_CPUS: f64 = 0.5;
 pub(crate) struct Platform {
     /// Tells this service from others, and from a developer's machine.
     pub(crate) service: Service,
-    /// The text by whose hash release 0.6 does that.
+    /// The text by whose hash the stores of release 0.6 name their service.
     pub(crate) legacy_service: Option<String>,
     /// The DNS name that lists the service's containers, if they can reach each other.
     pub(crate) name: Option<String>,

@@ -1,8 +1,6 @@
 //! Gossips the properties of this node that matter for choosing voters and for recovery, such as
 //! whether it has a disk, may vote, or is still starting. It also passes those of the other nodes
 //! to consensus.
-//!
-//! Invariant: a node without the `disk` fact runs release 0.2.0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

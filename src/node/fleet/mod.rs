@@ -195,7 +195,7 @@ impl Fleet {
         let members = view.values().filter(|it| it.facts.formation == Some(history.formation));
         let start_index =
             members.filter_map(|member| facts::read(&member.facts, facts::START_INDEX)).max();
-        // Releases up to 0.3.0 record no ancestry, so compare indexes to detect a continuation.
+        // Copies of releases up to 0.3.0 have no ancestry, so indexes must show a continuation.
         let is_continued = copy.formation().lineage != history.formation.lineage
             && copy.history.diverged_at(&history).is_none()
             && copy.position.index <= start_index.unwrap_or_else(|| consensus.applied_index());

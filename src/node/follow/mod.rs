@@ -146,7 +146,7 @@ impl FollowTask {
 
     /// Reads the whole key, and delivers it as a snapshot if it has changed.
     ///
-    /// A gateway that runs release 0.4.0 or is leaving refuses followers, but still answers reads.
+    /// A gateway that is leaving refuses followers, but still answers reads.
     /// Without this, a follower would stand still during a deploy.
     async fn poll(&mut self) -> io::Result<()> {
         let (database, key) = self.key.clone();

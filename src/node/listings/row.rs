@@ -71,9 +71,8 @@ impl Row {
         Ok(Self(Arc::new(Inner { json, numeric_id, fields, metadata, coerced: OnceLock::new() })))
     }
 
-    /// Returns the text that a gateway sends to a light node. Up to release 0.7.0, one numeric id
-    /// would make that node refuse the whole answer. So such an id is repeated as a string, which
-    /// wins there because it comes last.
+    /// Returns the text that a gateway sends to a light node. A numeric id is repeated as a string
+    /// at its end, which is the form that gateways of release 0.8.0 send too.
     pub(crate) fn to_wire(&self) -> Bytes {
         match (&self.0.numeric_id, self.json().rsplit_once('}')) {
             (Some(id), Some((head, tail))) => format!("{head}{ADDED_ID}\"{id}\"}}{tail}").into(),

@@ -59,7 +59,7 @@ pub enum Kind {
     Moved,
 }
 
-/// An event's wire format. Release 0.2.0 reads only the fields of [`Happening`].
+/// An event's wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     #[serde(flatten)]

@@ -68,10 +68,8 @@ const LIGHT_REPORTS_MAX: usize = 100;
 
 const REPORT_QUERY: &[u8] = b"report";
 const HISTORY_QUERY: &[u8] = b"history";
-/// Release 0.2.0 declines this query and the next.
 const POSITION_QUERY: &[u8] = b"position";
 const MOVES_QUERY: &[u8] = b"moves";
-/// Releases without light nodes decline this query and the next.
 const PROFILES_QUERY: &[u8] = b"profiles";
 /// Followed by a [`Profile`] to store.
 const PROFILE_PREFIX: &[u8] = b"profile ";

@@ -1,8 +1,5 @@
 //! Condenses the moves of game rooms and other claimed work between processes into lines for the
 //! status page, such as "6 rooms moved from a to b".
-//!
-//! Moves are sent separately from the history, because release 0.2.0 discards a whole history that
-//! contains an unknown kind of event.
 
 use quorate_base::ordered::{ColdSort, OrdSet};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 //! such as running or dead.
 //!
 //! Both come from gossip. A node that gossips no facts about its process, such as a node without a
-//! copy of the state or one of release 0.2.0, keeps its name from the status.
+//! copy of the state, keeps its name from the status.
 
 use std::collections::BTreeMap;
 

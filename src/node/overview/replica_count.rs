@@ -4,7 +4,6 @@
 //! formation (unbroken Raft history), and while it is not known to be gone.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -12,12 +11,10 @@ use futures_util::stream::FuturesUnordered;
 use quorate_base::ids::{FormationId, NodeId};
 use quorate_base::ordered::OrdSet;
 use quorate_cluster::Consensus;
-use quorate_net::gossip::Membership;
 use quorate_net::pubsub::PubSub;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{POSITION_QUERY, REPORT_QUERY, ask_peer};
+use super::{POSITION_QUERY, ask_peer};
 use crate::node::handles::Handles;
 use crate::node::members::Members;
 
@@ -40,7 +37,6 @@ pub(super) fn position(consensus: &Consensus) -> Option<Position> {
 /// Asks the other replicas how far they have applied the log.
 pub(crate) struct ReplicaCounter {
     consensus: Consensus,
-    membership: Arc<Membership>,
     pubsub: PubSub,
     members: Members,
 }
@@ -49,7 +45,6 @@ impl ReplicaCounter {
     pub(in crate::node) fn new(handles: &Handles) -> Self {
         Self {
             consensus: handles.consensus.clone(),
-            membership: Arc::clone(&handles.membership),
             pubsub: handles.pubsub.clone(),
             members: handles.members.clone(),
         }
@@ -126,16 +121,7 @@ impl ReplicaCounter {
     }
 
     async fn position_of(&self, node: NodeId) -> Option<Position> {
-        if let Ok(answer) = ask_peer(&self.pubsub, node, POSITION_QUERY).await {
-            return serde_json::from_str(answer.get()).ok()?;
-        }
-        // Release 0.2.0 exposes its index only in its report, and its formation only by gossip.
-        let formation = self.membership.view().get(&node)?.facts.formation?;
-        let report: Value =
-            serde_json::from_str(ask_peer(&self.pubsub, node, REPORT_QUERY).await.ok()?.get())
-                .ok()?;
-        let applied = report.pointer("/raft/applied")?.as_u64()?;
-        let has_copy = report.get("copy").is_none_or(|copy| copy == true);
-        (has_copy && report.get("state")? == "ready").then(|| (formation.to_string(), applied))
+        let answer = ask_peer(&self.pubsub, node, POSITION_QUERY).await.ok()?;
+        serde_json::from_str(answer.get()).ok()?
     }
 }

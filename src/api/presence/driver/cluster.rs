@@ -136,7 +136,7 @@ impl ClusterDriver {
         budget.charge(self.order.settled()).await;
         let sessions = self.attempt(budget, Retry::Allowed, query).await?;
         let own = self.node.consensus().session();
-        if sessions.is_some_and(|all| all.into_iter().all(|session| Some(session) == own)) {
+        if sessions.into_iter().all(|session| Some(session) == own) {
             return Ok(false);
         }
         let channel = Bytes::from(format!("p:{process_id}"));
@@ -180,9 +180,6 @@ impl ClusterDriver {
         for row in rows {
             found.insert(row.room_id().to_owned(), row);
         }
-        let missing = |id: &&String| !found.contains_key(*id) && self.may_be_hidden(id);
-        let missing: Vec<String> = room_ids.iter().filter(missing).cloned().collect();
-        found.extend(self.find_by_ids(&missing).await?);
         Ok(found)
     }
 
@@ -216,18 +213,9 @@ impl ClusterDriver {
         room_id: &str,
     ) -> Result<Option<Row>, Error> {
         if self.rooms().can_locate_rooms() {
-            let row = self.locate_ids(budget, vec![field(room_id)]).await?.pop();
-            if row.is_some() || !self.may_be_hidden(room_id) {
-                return Ok(row);
-            }
+            return Ok(self.locate_ids(budget, vec![field(room_id)]).await?.pop());
         }
         self.row(budget, room_id).await
-    }
-
-    /// Returns `true` if a room may be listed although the gateway has not located it. Up to
-    /// release 0.7.0, a gateway skips each row with a numeric id.
-    fn may_be_hidden(&self, room_id: &str) -> bool {
-        !self.node.has_copy() && room_id.parse::<f64>().is_ok()
     }
 
     async fn store(&self, row: &Row, may_defer: bool) -> Result<bool, Error> {

@@ -27,7 +27,7 @@ pub struct Found {
 #[doc(hidden)]
 impl ClusterDriver {
     /// Finds the first room that fits and is not among `refused`. If there is none and `lock` is
-    /// given, waits for a room or for that lock. Returns `None` if the node's gateway is too old.
+    /// given, waits for a room or for that lock.
     ///
     /// # Errors
     /// As [`Driver::find_one`](super::Driver::find_one).
@@ -37,7 +37,7 @@ impl ClusterDriver {
         refused: Vec<String>,
         accuracy: Accuracy,
         lock: Option<CreationLock>,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Found, Error> {
         let budget = &mut self.new_budget();
         if accuracy != Accuracy::Local {
             budget.charge(self.order.settled()).await;
@@ -46,17 +46,17 @@ impl ClusterDriver {
         let query = MatchRoom { table: self.table.clone(), search, refused, accuracy, lock };
         let seek = |deadline| query.execute(&self.node, deadline);
         let give_up = query.lock.as_ref().map(|lock| Instant::now() + lock.patience());
-        while let Some(mut found) = self.attempt(budget, Retry::Allowed, seek).await? {
+        loop {
+            let mut found = self.attempt(budget, Retry::Allowed, seek).await?;
             let row = found.rows.0.pop();
             // A lock can last longer than one request may.
             let awaits_lock = row.is_none() && !found.holds_lock && give_up.is_some();
             if !awaits_lock || give_up <= Some(Instant::now()) {
                 let holds_lock = found.holds_lock || awaits_lock;
-                return Ok(Some(Found { row, holds_lock, counts: found.counts }));
+                return Ok(Found { row, holds_lock, counts: found.counts });
             }
             *budget = self.new_budget();
         }
-        Ok(None)
     }
 
     /// Like [`Self::seek`] for [`Accuracy::Local`], but never waits. `None` says nothing about the

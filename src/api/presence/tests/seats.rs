@@ -33,7 +33,7 @@ fn conditions() -> Conditions {
 async fn seek(driver: &ClusterDriver, refused: &[&str], lock: Option<CreationLock>) -> Found {
     let refused = refused.iter().map(|id| (*id).to_owned()).collect();
     let search = (&conditions(), &Sort::none());
-    in_time(driver.seek(search, refused, Accuracy::Local, lock)).await.unwrap().unwrap()
+    in_time(driver.seek(search, refused, Accuracy::Local, lock)).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +118,7 @@ async fn a_crowd_spreads_over_the_rooms_that_are_equally_good() {
         loop {
             let found =
                 driver.seek((&conditions(), &sort), refused.clone(), Accuracy::Local, None).await;
-            let id = found.unwrap().unwrap().row.unwrap().room_id().to_owned();
+            let id = found.unwrap().row.unwrap().room_id().to_owned();
             assert_eq!(id.parse::<usize>().unwrap() % 2, 0, "a better room has a seat");
             tries += 1;
             if taken.insert(id.clone()) {
@@ -141,7 +141,7 @@ async fn a_seeker_waits_for_a_lock_that_outlasts_a_request() {
     };
     let search = (&conditions(), &Sort::none());
     let waiting = drivers[1].seek(search, Vec::new(), Accuracy::Local, Some(lock));
-    let found = tokio::join!(waiting, create).0.unwrap().unwrap();
+    let found = tokio::join!(waiting, create).0.unwrap();
     assert_eq!((found.holds_lock, found.row), (false, Some(room("world"))));
 }
 
