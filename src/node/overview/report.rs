@@ -126,7 +126,7 @@ pub(super) fn local_report(node: &Node) -> Report {
             .collect(),
         manager: status.manager,
         problems: status.problems,
-        store_age_ms: store.and_then(|it| it.copy_age_ms),
+        store_age_ms: status.store.and_then(|it| it.copy_age_ms),
         happenings: node.0.recorder.history().change_count()
             + node.consensus().decisions().len() as u64,
     }

@@ -184,7 +184,7 @@ async fn rooms_are_searched_at_the_gateway() {
     let sessions = RoomTable { node: &light, table: &table }
         .room_sessions("p", light.consensus().deadline())
         .await;
-    assert_eq!(sessions, Ok(Ok(Some(vec![other.consensus().session().unwrap()]))));
+    assert_eq!(sessions, Ok(Ok(vec![other.consensus().session().unwrap()])));
     exec(&other, "EXPIRE roomcaches 100").await;
     assert_eq!(find(Search::all(&open, &fullest)).await.unwrap(), "ca");
     exec(&other, "SET roomcaches text").await;
@@ -209,7 +209,7 @@ async fn each_table_is_searched_at_the_gateway_and_numeric_ids_arrive_unchanged(
             .await;
         assert_eq!(rows, Ok(Ok(vec![Row::parse(row(id)).unwrap()])));
         let sessions = RoomTable { node: &light, table }.room_sessions("p", deadline).await;
-        assert_eq!(sessions, Ok(Ok(Some(vec![other.consensus().session().unwrap()]))));
+        assert_eq!(sessions, Ok(Ok(vec![other.consensus().session().unwrap()])));
     }
 }
 

@@ -31,7 +31,7 @@ use self::admission::{Admission, admit};
 use super::Config;
 use crate::node::config::Password;
 use crate::node::overview::{self, Call, Entry, NodeAnswer, Process, Profile};
-use crate::node::{Node, meter};
+use crate::node::{Node, Status, meter};
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
