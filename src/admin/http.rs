@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use quorate_net::transport::tls_client::TlsClient;
-use quorate_net::transport::tls_client::certificate_error;
-use ureq::http::{Request as HttpRequest, Response};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector, TcpConnector};
-use ureq::{Agent, Body};
+use quorate_net::transport::http_client::{self, Connection, Response};
+use quorate_net::transport::tls_client::{TlsClient, certificate_error};
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+use url::Url;
 
 use super::arguments::HttpAccess;
-use super::https::Https;
 use super::{Failure, plain, token};
 use crate::node::config::Password;
 use crate::node::operator::Request;
@@ -64,7 +62,7 @@ fn basic(user: &str, password: &[u8]) -> String {
 /// # Errors
 /// Fails if the node does not respond or refuses the request.
 pub fn ask(url: &str, header: Option<(&str, &str)>) -> Result<String, Failure> {
-    read_text(url, &mut send_checked(url, &Credentials::default(), header, Some(TIMEOUT))?)
+    read_text(url, &mut send_checked(url, &Credentials::default(), header, TIMEOUT)?)
 }
 
 pub(super) fn request(
@@ -72,55 +70,63 @@ pub(super) fn request(
     credentials: &Credentials,
     request: Request,
 ) -> Result<impl Read + use<>, Failure> {
-    let (path, header, timeout) = match request {
-        Request::Status => ("status", None, Some(STATUS_TIMEOUT)),
-        Request::Recover => ("recover", Some(("quorate-recover", "yes")), Some(TIMEOUT)),
-        Request::RecoverDryRun => {
-            ("recover/dry-run", Some(("quorate-recover", "yes")), Some(TIMEOUT))
-        }
-        Request::Backup => ("backup", None, None),
-        Request::Rdb => ("backup?format=rdb", None, None),
+    let (path, header, limit) = match request {
+        Request::Status => ("status", None, STATUS_TIMEOUT),
+        Request::Recover => ("recover", Some(("quorate-recover", "yes")), TIMEOUT),
+        Request::RecoverDryRun => ("recover/dry-run", Some(("quorate-recover", "yes")), TIMEOUT),
+        Request::Backup => ("backup", None, TIMEOUT),
+        Request::Rdb => ("backup?format=rdb", None, TIMEOUT),
     };
-    Ok(send_checked(&format!("{base}/{path}"), credentials, header, timeout)?
-        .into_body()
-        .into_reader())
+    Ok(send_checked(&format!("{base}/{path}"), credentials, header, limit)?.into_body())
 }
 
 /// Returns `true` if nothing listens at `base`.
 pub(super) fn is_closed(base: &str) -> bool {
-    let result =
-        send(&format!("{base}/healthz"), &Credentials::default(), None, Some(STATUS_TIMEOUT));
-    matches!(result, Err(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
+    let result = send(&format!("{base}/healthz"), &Credentials::default(), None, STATUS_TIMEOUT);
+    result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// `timeout` covers the whole exchange. With `None`, only the wait for the headers is limited.
+/// The body of a reply. A read blocks for at most `limit`.
+struct Body {
+    unread: http_client::Body,
+    limit: Duration,
+    runtime: Runtime,
+}
+
+impl Read for Body {
+    fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
+        if output.is_empty() {
+            return Ok(0);
+        }
+        self.runtime.block_on(async { timeout(self.limit, self.unread.read(output)).await? })
+    }
+}
+
+/// `limit` bounds the wait for the head of the reply, and then that for each part of its body.
 fn send(
     url: &str,
     credentials: &Credentials,
     header: Option<(&str, &str)>,
-    timeout: Option<Duration>,
-) -> Result<Response<Body>, ureq::Error> {
-    let config =
-        Agent::config_builder().timeout_global(timeout).timeout_recv_response(Some(TIMEOUT));
-    let config = config.timeout_connect(Some(TIMEOUT)).proxy(None).http_status_as_error(false);
-    let agent = match credentials.tls.clone() {
-        Some(tls) => {
-            let connector = ().chain(TcpConnector::default()).chain(Https(tls));
-            Agent::with_parts(config.build(), connector, DefaultResolver::default())
-        }
-        None => config.build().into(),
+    limit: Duration,
+) -> io::Result<Response<Body>> {
+    let url = Url::parse(url).map_err(io::Error::other)?;
+    let tls = match (url.scheme(), &credentials.tls) {
+        ("http", _) => None,
+        ("https", Some(tls)) => Some(tls),
+        _ => return Err(io::Error::other("this command does not support the URL's scheme")),
     };
-    let mut request = HttpRequest::get(url);
-    if let Some(login) = &credentials.login {
-        request = request.header("authorization", login);
-    }
-    if credentials.hides_host {
-        request = request.header("host", "localhost");
-    }
-    match header {
-        Some((name, value)) => agent.run(request.method("POST").header(name, value).body("")?),
-        None => agent.run(request.body(())?),
-    }
+    let own_login = url.password().map(|password| basic(url.username(), password.as_bytes()));
+    let login = credentials.login.as_ref().or(own_login.as_ref());
+    let mut headers = Vec::from_iter(header);
+    headers.extend(login.map(|login| ("authorization", login.as_str())));
+    headers.extend(credentials.hides_host.then_some(("host", "localhost")));
+    let method = if header.is_some() { "POST" } else { "GET" };
+    let request = http_client::Request::new(method, &url, &headers, &[])
+        .ok_or_else(|| io::Error::other("a header has a control character"))?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let exchange = async { Connection::open(&url, tls).await?.send(request).await };
+    let response = runtime.block_on(async { timeout(limit, exchange).await? })?;
+    Ok(response.map(|unread| Body { unread, limit, runtime }))
 }
 
 /// Like [`send`], but fails unless the status is 200. After a refusal, which has no effect, it tries
@@ -129,16 +135,16 @@ fn send_checked(
     url: &str,
     credentials: &Credentials,
     header: Option<(&str, &str)>,
-    timeout: Option<Duration>,
+    limit: Duration,
 ) -> Result<Response<Body>, Failure> {
     let failed = |error| request_error(url, &error);
     let mut credentials = credentials.clone();
-    let mut response = send(url, &credentials, header, timeout).map_err(failed)?;
+    let mut response = send(url, &credentials, header, limit).map_err(failed)?;
     // The port guards against DNS rebinding, which only a browser is open to.
     let lacks_token = credentials.login.is_none() && !response.headers().contains_key(TOKEN_HEADER);
     if response.status() == 403 || (response.status() == 401 && lacks_token) {
         credentials.hides_host = true;
-        response = send(url, &credentials, header, timeout).map_err(failed)?;
+        response = send(url, &credentials, header, limit).map_err(failed)?;
     }
     if response.status() == 401 && credentials.login.is_none() {
         let paths = response.headers().get_all(TOKEN_HEADER);
@@ -146,7 +152,7 @@ fn send_checked(
             paths.iter().find_map(|path| token::read(str::from_utf8(path.as_bytes()).ok()?, url));
         if let Some((url, token)) = found {
             credentials.login = Some(basic("", token.as_bytes()));
-            response = send(&url, &credentials, header, timeout).map_err(failed)?;
+            response = send(&url, &credentials, header, limit).map_err(failed)?;
         }
     }
     if response.status() == 200 {
@@ -159,13 +165,12 @@ fn send_checked(
 }
 
 fn read_text(url: &str, response: &mut Response<Body>) -> Result<String, Failure> {
-    let limited = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
-    limited.read_to_string().map_err(|error| request_error(url, &error))
+    let text = io::read_to_string(response.body_mut().take(RESPONSE_BYTES_MAX));
+    text.map_err(|error| request_error(url, &error))
 }
 
-fn request_error(url: &str, error: &ureq::Error) -> Failure {
-    let is_rejected = matches!(error, ureq::Error::Io(cause) if certificate_error(cause).is_some());
-    let advice = match is_rejected {
+fn request_error(url: &str, error: &io::Error) -> Failure {
+    let advice = match certificate_error(error).is_some() {
         true => ". --tls-ca-cert-file takes the authority's certificate, or the port's own",
         false => "",
     };

@@ -19,7 +19,6 @@ mod connection;
 mod doctor;
 mod fleet;
 pub mod http;
-mod https;
 mod recover;
 mod reset;
 mod restore;

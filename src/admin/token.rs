@@ -3,9 +3,9 @@
 //! The file's path comes from an untrusted server, so a token is sent only to the address recorded
 //! with it.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 
-use ureq::http::Uri;
+use url::{Position, Url};
 
 use crate::server::http::token::LABEL;
 
@@ -19,16 +19,14 @@ pub(super) fn read(path: &str, url: &str) -> Option<(String, String)> {
     }
     let contents = std::fs::read_to_string(path).ok()?;
     let (bound, token) = contents.strip_prefix(LABEL)?.trim().split_once(' ')?;
-    let (bound, uri): (SocketAddr, Uri) = (bound.parse().ok()?, url.parse().ok()?);
-    let is_https = uri.scheme_str() == Some("https");
-    let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-    let mut addresses = (uri.host()?.trim_matches(['[', ']']), port).to_socket_addrs().ok()?;
-    let address = addresses.find(|address| reaches(*address, bound))?;
+    let bound = bound.parse().ok()?;
+    let parsed = Url::parse(url).ok()?;
+    let address = parsed.socket_addrs(|| None).ok()?.into_iter().find(|it| reaches(*it, bound))?;
     // Without TLS, pin the address: another program may listen on the host's other addresses.
-    let url = if is_https {
+    let url = if parsed.scheme() == "https" {
         url.to_owned()
     } else {
-        format!("http://{address}{}", uri.path_and_query()?)
+        format!("http://{address}{}", &parsed[Position::BeforePath..])
     };
     Some((url, token.to_owned()))
 }

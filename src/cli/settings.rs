@@ -142,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_is_accepted_and_code_page_is_rejected_with_line_number() {
+    fn utf_16_is_accepted_and_code_page_is_rejected() {
         let text = "\u{feff}[node]\r\nname = \"wide\"\r\n";
         let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let settings = with_file(wide, Serve::default()).unwrap();
         assert_eq!(settings.node.name.unwrap().as_str(), "wide");
         let refused = with_file(b"[node]\n# k\xf6ln\n", Serve::default());
         let Err(Failure::Usage(text)) = refused else { panic!("a code page is guessed") };
-        assert!(text.contains("node.toml: line 2 looks like Windows-1252"), "{text}");
+        assert!(text.contains("node.toml: it is neither UTF-8 nor UTF-16"), "{text}");
     }
 
     #[test]

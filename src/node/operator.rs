@@ -10,7 +10,7 @@
 //!
 //! The requests use a byte stream, because a game usually has no HTTP port of quorate, and a halted
 //! cluster admits no new member. The price is that a backup is slow across regions, and that the
-//! addon for Node.js contains `clap` and `ureq` for these commands.
+//! addon for Node.js contains `clap` for these commands.
 
 use std::io;
 use std::sync::Arc;

@@ -58,7 +58,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("tower_service", &["server/http"]),
     ("clap", &["main", "cli", "admin"]),
     ("tracing_subscriber", &["main", "cli"]),
-    ("ureq", &["admin"]),
+    ("ureq_proto", &["net/transport"]),
     ("std::env::var", &["base/variables", "main", "base"]),
     ("std::env::var_os", &["base/variables", "main", "base"]),
     ("std::env::temp_dir", &["base/variables"]),

@@ -62,7 +62,8 @@ async fn node_with_a_url_joins_a_configured_cluster() -> Result<()> {
 #[tokio::test]
 async fn ports_live_as_long_as_the_node() -> Result<()> {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let utf16 = "[http]\nlisten = \"127.0.0.1:0\"".encode_utf16().flat_map(u16::to_le_bytes);
+    let utf16 =
+        "\u{feff}[http]\nlisten = \"127.0.0.1:0\"".encode_utf16().flat_map(u16::to_le_bytes);
     std::fs::write(&file, utf16.collect::<Vec<_>>()).unwrap();
     for builder in [Node::builder().http("localhost:0"), Node::builder().config_file(&file)] {
         let node = builder.alone().redis("127.0.0.1:0").start().await?;

@@ -4,24 +4,9 @@
 //! needs the permission to list the bucket. Without it, S3 answers "access denied" for an object
 //! that does not exist yet.
 //!
-//! `rusty-s3` signs the requests, `ureq-proto` speaks HTTP and `roxmltree` parses the replies, with
-//! `jiff` and `url` for times and addresses. They run over the TLS client of `transport`, which
-//! uses the system's root certificates, and add 12 crates to the default build.
-//!
-//! Each upload carries the checksum that Object Lock requires. A retention period, however, keeps
-//! every version of the lease, which is rewritten every few seconds.
-//!
-//! # Variables
-//!
-//! | variable | meaning |
-//! |---|---|
-//! | `AWS_REGION`, else `AWS_DEFAULT_REGION` | The bucket's region, or the one that another service expects. The default is `us-east-1`. |
-//! | `AWS_ENDPOINT_URL_S3`, else `AWS_ENDPOINT_URL` | The address of another S3-compatible service. |
-//! | `AWS_S3_URL_STYLE` | `virtual` puts the bucket's name into the host name, and `path` into the path. The default is `virtual` for AWS, Tigris and Railway, unless the name has a dot, an underscore or a capital letter. Otherwise it is `path`. |
-//! | `AWS_CA_BUNDLE` | A PEM file that replaces the system's root certificates. Those built into Node.js are never used. |
-//! | `AWS_ALLOW_HTTP` | `true` allows plain HTTP to addresses other than loopback. |
-//!
-//! `credentials.rs` lists the variables for credentials. HTTP proxies are not supported.
+//! `rusty-s3` signs the requests and `roxmltree` parses the replies, with `jiff` and `url` for times
+//! and addresses. They run over the HTTP client of `transport`, which uses the system's root
+//! certificates.
 
 use std::fmt;
 

@@ -201,7 +201,7 @@ mod tests {
         assert!(text.contains(&*path.to_string_lossy()) && text.contains("2 bytes"), "{text}");
         std::fs::write(&path, b"caf\xe9\n").unwrap();
         let text = Secret::read(&path).unwrap_err().to_string();
-        assert!(text.contains("line 1 looks like Windows-1252"), "{text}");
+        assert!(text.contains("neither UTF-8 nor UTF-16"), "{text}");
     }
 
     #[test]
@@ -219,7 +219,8 @@ mod tests {
             std::fs::write(&path, &text).unwrap();
             assert_eq!(Secret::read(&path).unwrap(), secret, "{text}");
             // PowerShell writes `quorate keygen > file` as UTF-16.
-            let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let marked = format!("\u{feff}{}", text.trim_start_matches('\u{feff}'));
+            let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             std::fs::write(&path, wide).unwrap();
             assert_eq!(Secret::read(&path).unwrap(), secret, "{text} in UTF-16");
         }

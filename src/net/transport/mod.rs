@@ -47,6 +47,8 @@ pub mod fixtures;
 mod frame;
 mod health;
 mod hello;
+#[doc(hidden)]
+pub mod http_client;
 mod link_faults;
 mod links;
 mod liveness;
@@ -75,9 +77,8 @@ mod stream;
 mod tests;
 mod tls;
 #[doc(hidden)]
-pub mod tls_blocking;
-#[doc(hidden)]
 pub mod tls_client;
+mod tls_pins;
 mod verify;
 mod watchdog;
 

@@ -6,9 +6,13 @@ use std::{fmt, io};
 
 use percent_encoding::percent_decode_str;
 use quorate_net::transport::tls_client::TlsClient;
+use url::Url;
 
 use super::error::Error;
 use crate::node::config::{BridgeConfig, Password};
+
+const MALFORMED: &str =
+    "it is malformed, or its password has a '/', '?' or '#' that is not percent-encoded";
 
 #[derive(Debug)]
 pub(super) struct Address {
@@ -23,27 +27,33 @@ impl Address {
     /// Parses the configured URL and loads its files. Returns `None` if no URL is set.
     pub(super) fn read(config: &BridgeConfig) -> Result<Option<Self>, Error> {
         let Some(url) = &config.url else { return Ok(None) };
-        let (scheme, rest) = url.trim().split_once("://").ok_or(Error::Url("it has no scheme"))?;
+        let url = Url::parse(url.trim()).map_err(|_| Error::Url(MALFORMED))?;
         let has_files = config.authorities_file.is_some() || config.certificate_file.is_some();
-        let tls = match scheme.to_ascii_lowercase().as_str() {
+        let tls = match url.scheme() {
             "redis" | "valkey" if has_files => return Err(Error::Url("certificates need TLS")),
             "redis" | "valkey" => None,
             "rediss" | "valkeys" => Some(tls(config).map_err(Error::File)?),
             _ => return Err(Error::Url("its scheme is unknown")),
         };
-        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        if url.query().is_some() || url.fragment().is_some() {
+            return Err(Error::Url(MALFORMED));
+        }
+        if !matches!(url.path(), "" | "/" | "/0") {
+            return Err(Error::Url("it has a path, but all databases are moved"));
+        }
+        let host = url.host_str().ok_or(Error::Url("it has no host"))?.trim_matches(['[', ']']);
+        let user = percent_decode(url.username())?;
         let password = match &config.password_file {
             Some(path) => Some(Password::read(path).map_err(|error| {
                 Error::File(io::Error::other(format!("{}: {error}", path.display())))
             })?),
-            None => percent_decode(password)?.map(Password::new),
+            None => percent_decode(url.password().unwrap_or_default())?.map(Password::new),
         };
-        if !user.is_empty() && password.is_none() {
+        if user.is_some() && password.is_none() {
             return Err(Error::Url("it has a user and no password"));
         }
-        let (host, port) = host_and_port(rest)?;
-        Ok(Some(Self { host, port, user: percent_decode(user)?, password, tls }))
+        let port = url.port().unwrap_or(6379);
+        Ok(Some(Self { host: host.to_owned(), port, user, password, tls }))
     }
 }
 
@@ -59,23 +69,6 @@ fn tls(config: &BridgeConfig) -> io::Result<TlsClient> {
     }
     let identity = config.certificate_file.as_deref().zip(config.key_file.as_deref());
     TlsClient::new(config.authorities_file.as_deref(), identity)
-}
-
-fn host_and_port(text: &str) -> Result<(String, u16), Error> {
-    let (authority, database) = text.split_once('/').unwrap_or((text, ""));
-    if !matches!(database, "" | "0") {
-        return Err(Error::Url("it has a path, but all databases are moved"));
-    }
-    let (host, port) = match authority.rsplit_once(':') {
-        Some((host, port)) if !port.contains(']') => {
-            (host, port.parse().map_err(|_| Error::Url("its port is not a number up to 65535"))?)
-        }
-        _ => (authority, 6379),
-    };
-    match host.trim_matches(['[', ']']) {
-        "" => Err(Error::Url("it has no host")),
-        host => Ok((host.to_owned(), port)),
-    }
 }
 
 fn percent_decode(text: &str) -> Result<Option<String>, Error> {
@@ -104,6 +97,9 @@ mod tests {
         assert!(full.password.unwrap().matches(b"top@secret:1"));
         let short = read("redis://:secret@[::1]").unwrap();
         assert_eq!((short.host.as_str(), short.port, short.user), ("::1", 6379, None));
+        for password in ["a/b", "1/0", "1?b", "1#b"] {
+            assert!(read(&format!("redis://game:{password}@db")).is_err(), "{password}");
+        }
         for url in ["db", "http://db", "redis://", "redis://db:x", "redis://a@db", "redis://db/1"] {
             assert!(matches!(read(url), Err(Error::Url(_))), "{url}");
         }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use crc::{CRC_16_XMODEM, Crc};
 use quorate_base::task;
 use quorate_data::command::{Command, DatabaseCommand, Operation, Reply, Request};
 
@@ -39,11 +40,8 @@ pub(super) fn slot(key: &[u8]) -> u16 {
 
 /// CRC-16/XMODEM, as the specification of Redis Cluster names it.
 pub(super) fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {
-            if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 }
-        })
-    })
+    static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
+    CRC.checksum(bytes)
 }
 
 /// This node's share of the hash slots.

@@ -1,12 +1,9 @@
-//! Blocking TLS for the operator's commands.
+//! Lets the operator's commands pin a server's certificate.
 //!
 //! A server is trusted if a CA has signed its certificate, or if the operator has pinned it.
 //! Pinning allows self-signed and X.509 version 1 certificates.
-//!
-//! For HTTPS, the commands plug this client into `ureq`, which is therefore pinned to a minor
-//! version.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,13 +11,9 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{
-    ClientConnection, DigitallySignedStruct, Error, RootCertStore, SignatureScheme, StreamOwned,
-};
+use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::tls_client::{TlsClient, explain, public_key, read};
-
-pub type BlockingTls<S> = StreamOwned<ClientConnection, S>;
+use super::tls_client::{TlsClient, public_key, read};
 
 impl TlsClient {
     /// Like [`TlsClient::new`], but `trusted` may also hold the server's own certificate.
@@ -37,18 +30,6 @@ impl TlsClient {
         let verifier = PinVerifier { pins, others: builder.build().map_err(io::Error::other)? };
         Arc::make_mut(&mut client.0).dangerous().set_certificate_verifier(Arc::new(verifier));
         Ok(client)
-    }
-
-    pub fn connect_blocking<S: Read + Write>(
-        &self,
-        host: &str,
-        mut stream: S,
-    ) -> io::Result<BlockingTls<S>> {
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let mut connection =
-            ClientConnection::new(Arc::clone(&self.0), name).map_err(io::Error::other)?;
-        connection.complete_io(&mut stream).map_err(explain)?;
-        Ok(StreamOwned::new(connection, stream))
     }
 }
 
