@@ -31,6 +31,7 @@
 //! | run a task on one process of the fleet | [`Node::singleton`] |
 //! | give a name one owner, and reach it | [`Node::claim`], [`Node::connect`] |
 //! | use a node from a loop that is not async | [`TickHandle`] |
+//! | serve the page from your own server, or Redis to a client in your process | [`adapters`] |
 //! | test a game under cuts and crashes | [`testing`] |
 //! | list rooms as Colyseus does | [`presence`] |
 //!
@@ -48,64 +49,57 @@
 //! | `cli` | yes | what the `quorate` program needs |
 //! | `admin` | with `cli` | `status`, `backup` and the other commands that the program shares with the npm package |
 //! | `jemalloc` | yes | the allocator of the `quorate` program. The library always uses that of your program. |
-//!
-//! # Hidden items
-//!
-//! Some public items are hidden from this reference. The untyped API (`Node::command`,
-//! `Node::execute` and the module `command`) still works, but returns a refused command as
-//! `Ok(Reply::Error(..))`, and not as an `Err`. Prefer `Db`.
-//!
-//! The module `adapters` is hidden too. Two of its types are meant for programs:
-//!
-//! - `adapters::http::Handler` serves the status page, the health checks and the metrics from your
-//!   own HTTP server; see `Builder::http`.
-//! - `adapters::PrivateRedis` opens a Redis port for the clients inside your process; see
-//!   `Builder::redis`.
 
 #[cfg(feature = "admin")]
-#[doc(hidden)]
-pub mod admin;
+mod admin;
 mod api;
 pub mod node;
 mod server;
 
-// The API docs show only what a game needs.
-pub use quorate_base::{codec, ids, time, variables};
-pub use quorate_data::{command, keyspace, lua as scripts, rdb, resp};
-pub use quorate_disk::{locks as host, log as storage, object_store as bucket};
-pub use quorate_net::{gossip as membership, pubsub, transport, tunnel};
+pub use quorate_base::{ids, time};
+pub use quorate_net::{pubsub, tunnel};
 
-pub use self::api::presence;
-#[doc(inline)]
-pub use self::node::rendezvous;
-pub use self::server::migration as bridge;
-
-/// The listeners through which other programs use a node.
-#[doc(hidden)]
+/// Connects a node to the HTTP server and the Redis clients inside your own process.
+///
+/// For ports that other programs use, see [`Builder::http`] and [`Builder::redis`].
 pub mod adapters {
-    pub use crate::server::{PortError, Ports, PrivateRedis, Tls, http, resp};
+    pub use crate::server::PrivateRedis;
+
+    /// The status page, the health checks and the metrics, for your own HTTP server.
+    pub mod http {
+        pub use crate::server::http::{Answer, Handler};
+    }
+
+    /// The settings of a [`PrivateRedis`].
+    pub mod resp {
+        pub use crate::server::resp::{Config, Error};
+    }
 }
 
-/// Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
+/// What the `quorate` program, the addon and the tests need of this crate. It is no part of the API.
 #[doc(hidden)]
-pub mod consensus {
-    pub use quorate_cluster::*;
+pub mod internal {
+    pub use crate::api::start;
+    pub use crate::server::{PortError, Ports, http, migration, resp};
+
+    #[cfg(feature = "admin")]
+    pub mod admin {
+        pub use crate::admin::*;
+    }
 }
 
-pub use self::api::room;
-#[doc(hidden)]
-pub use self::api::start;
-pub use self::api::testing;
+#[doc(inline)]
+pub use quorate_cluster::Receipt;
+#[doc(inline)]
+pub use quorate_data::command::StreamId;
+
 pub use self::api::{
     Arg, Args, Builder, Call, Calls, Change, Db, Effect, Error, ErrorKind, Follower, FromValue,
-    Json, Message, Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
+    Json, Message, Pending, Result, Subscription, TickHandle, Ttl, Value, Watch, presence, room,
+    testing,
 };
 #[doc(inline)]
-pub use self::command::StreamId;
-#[doc(inline)]
-pub use self::consensus::Receipt;
-#[doc(inline)]
-pub use self::node::{Config, Node};
+pub use self::node::{Config, Node, rendezvous};
 #[doc(inline)]
 pub use self::server::http::Routes;
 

@@ -141,7 +141,7 @@ impl Builder {
     ///
     /// On a shared port, `/readyz`, `/status` and `/metrics` describe only the process that serves
     /// it. To monitor every process, give each its own port, or mount
-    /// `quorate::adapters::http::Handler` in your own HTTP server. That handler is read-only and
+    /// [`Handler`](crate::adapters::http::Handler) in your own HTTP server. That handler is read-only and
     /// has no authentication. It shows addresses, rooms and keys, so put it behind your own login.
     pub fn http(mut self, address: impl ToSocketAddrs) -> Self {
         self.http = self.defer_error(resolve("http", address));
@@ -152,8 +152,8 @@ impl Builder {
     /// other machines reach needs a password under `[resp]` in the [configuration
     /// file](Builder::config_file).
     ///
-    /// For a Redis client inside this process, `quorate::adapters::PrivateRedis` opens a port on
-    /// loopback with a random password. That port is not shared, so the exit of another process
+    /// For a Redis client inside this process, [`PrivateRedis`](crate::adapters::PrivateRedis) opens
+    /// a port on loopback with a random password. That port is not shared, so the exit of another process
     /// never disconnects the client.
     pub fn redis(mut self, address: impl ToSocketAddrs) -> Self {
         self.redis = self.defer_error(resolve("redis", address));

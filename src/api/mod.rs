@@ -23,10 +23,6 @@
 //! | a Rust room | its task: `src/api/room/runner.rs`; why no message is lost: `src/api/room/relay.rs`, `src/api/room/room_seat.rs`; how it delays a leave: `src/node/leave_delay.rs` |
 //! | the listing of rooms | the calls: `src/api/presence/driver/mod.rs`; a search: `src/node/rooms.rs`, `src/node/listings/cache.rs`; who reads `clients`: `src/node/listings/access.rs`, `bindings/node/lib/internals/colyseus/matchmaker.cjs` |
 //! | a fleet for a game's tests | in memory: `src/api/testing.rs`; the UDP relay: `src/net/transport/relay.rs`; in Node.js: `bindings/node/testing.cjs` |
-//!
-//! The untyped API (`Node::command`, `Node::execute` and the module `command`) still works, but is
-//! hidden from the API reference. It returns a refused command as `Ok(Reply::Error(..))`, and not
-//! as an `Err`.
 
 mod argument;
 mod builder;

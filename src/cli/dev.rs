@@ -7,9 +7,9 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all, try_join_all};
-use quorate::admin::new_secret;
-use quorate::start::Discovery;
-use quorate::transport::Secret;
+use quorate::internal::admin::new_secret;
+use quorate::internal::start::Discovery;
+use quorate_net::transport::Secret;
 
 use super::arguments::Dev;
 use super::serve::{RunningNode, runtime, second_signal_error};

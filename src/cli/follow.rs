@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use quorate::admin::{http, plain};
+use quorate::internal::admin::{http, plain};
 
 use super::arguments::Follow;
 use super::{Failure, serve, settings};

@@ -11,7 +11,7 @@ pub(crate) mod serve;
 pub(crate) mod settings;
 mod signals;
 
-pub(crate) use quorate::admin::{Failure, answer};
+pub(crate) use quorate::internal::admin::{Failure, answer};
 
 #[cfg(test)]
 mod tests {
@@ -20,7 +20,7 @@ mod tests {
     #[test]
     fn manual_lists_every_command_that_exists_and_no_other() {
         let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for spec in quorate::command::table::all() {
+        for spec in quorate_data::command::table::all() {
             groups.entry(spec.group).or_default().push(spec.name.to_uppercase());
         }
         let mut table = String::from("| group | commands |\n|---|---|\n");

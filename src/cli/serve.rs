@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use std::{fmt, io};
 
-use quorate::adapters::{Ports, http, resp};
-use quorate::bridge::Bridge;
+use quorate::internal::migration::Bridge;
+use quorate::internal::start::Discovery;
+use quorate::internal::{Ports, http, resp};
 use quorate::node::Node;
 use quorate::rendezvous::Options;
-use quorate::start::Discovery;
 use tokio::runtime::{Builder, Runtime};
 
 use super::arguments::Serve;
@@ -121,7 +121,8 @@ impl RunningNode {
         if resp.enabled {
             let try_next_port = is_fleet && resp.listen == resp::Config::default().listen;
             let bind = async |listen| {
-                let config = resp::Config { listen, ..resp.clone() };
+                let mut config = resp.clone();
+                config.listen = listen;
                 resp::Server::bind_with(node.clone(), bridge.clone(), config).await
             };
             self.resp = Some(
@@ -133,7 +134,8 @@ impl RunningNode {
         if http.enabled {
             let try_next_port = is_fleet && http.listen == http::Config::default().listen;
             let bind = async |listen| {
-                let config = http::Config { listen, ..http.clone() };
+                let mut config = http.clone();
+                config.listen = listen;
                 http::Server::bind_with(node.clone(), bridge.clone(), &config).await
             };
             self.http = Some(

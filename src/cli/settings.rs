@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::adapters::{Tls, http, resp};
-use quorate::bridge::Bridge;
+use quorate::internal::migration::Bridge;
+use quorate::internal::start::{Discovery, Preference, read_config_file};
+use quorate::internal::{http, resp};
 use quorate::node::config::File;
 use quorate::rendezvous;
-use quorate::start::{Discovery, Preference, read_config_file};
+use quorate_net::transport::Tls;
 
 use super::Failure;
 use super::arguments::Serve;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use quorate::start::Signals;
+use quorate::internal::start::Signals;
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -353,8 +353,7 @@ impl Node {
     /// the file as complete. A light node takes a copy of the state first.
     ///
     /// A node that cannot take a copy streams the backup from its gateway. If that gateway fails,
-    /// or no chunk is consumed for 30 s, the channel closes early. Use
-    /// `quorate::consensus::Backup::read` to verify such a file.
+    /// or no chunk is consumed for 30 s, the channel closes early. A restore refuses such a file.
     ///
     /// # Errors
     /// Fails if no leader confirms the read in time, or the node has stopped. Returns

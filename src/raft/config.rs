@@ -125,6 +125,7 @@ impl Default for Voting {
 /// The settings of this node's consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Config {
     /// Timeout after which a request fails with `TRYAGAIN` or `UNKNOWN`. Default 10s. A lower value
     /// fails sooner during a failover, which takes about 2 × election_max.

@@ -23,14 +23,10 @@
 //! | what the status page says about trouble | `src/server/http/page/advice.js`; the status of a process: `src/server/http/page/processes.js` |
 
 pub mod http;
-#[doc(hidden)]
 pub mod migration;
 mod ports;
 pub mod resp;
 #[cfg(test)]
 mod tests;
-
-#[doc(inline)]
-pub use quorate_net::transport::Tls;
 
 pub use self::ports::{PortError, Ports, PrivateRedis};

@@ -36,7 +36,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// free one.
 ///
 /// ```
-/// use quorate::adapters::Ports;
+/// use quorate::internal::Ports;
 /// use quorate::{Config, Node};
 ///
 /// # #[tokio::main]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::adapters::resp::{Config as RespConfig, Server};
+use quorate::internal::resp::{Config as RespConfig, Server};
 use quorate::node::bind::{Bind, BindTo};
 use quorate::{Config, Node};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -74,10 +74,14 @@ impl Client {
 }
 
 async fn start_server(bind: Vec<Bind>) -> (Node, Server) {
-    let node = Node::start(Config { bind, ..Config::default() }).await.expect("a node");
+    let mut config = Config::default();
+    config.bind = bind;
+    let node = Node::start(config).await.expect("a node");
     timeout(READY_TIMEOUT, node.ready()).await.expect("ready in time");
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let server = Server::bind(node.clone(), RespConfig { listen, ..RespConfig::default() }).await;
+    let mut config = RespConfig::default();
+    config.listen = listen;
+    let server = Server::bind(node.clone(), config).await;
     let server = server.expect("a port");
     (node, server)
 }
@@ -186,9 +190,9 @@ async fn bind_patterns_and_notifications_work_for_unmodified_clients() {
     // Closing the port removes the watcher's bound state.
     server.shutdown().await;
     let words = ["EXISTS".into(), "roomcaches".into()];
-    let exists = quorate::command::Command::parse(&words).unwrap();
+    let exists = quorate_data::command::Command::parse(&words).unwrap();
     let deadline = Instant::now() + READY_TIMEOUT;
-    while node.command(exists.clone()).await.unwrap() != quorate::command::Reply::Integer(0) {
+    while node.command(exists.clone()).await.unwrap() != quorate_data::command::Reply::Integer(0) {
         assert!(Instant::now() < deadline, "it stays after the port is closed");
         sleep(Duration::from_millis(5)).await;
     }

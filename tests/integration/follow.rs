@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate::command::eviction::EvictionPolicy;
-use quorate::consensus::CopyMode;
-use quorate::host::Place;
 use quorate::node::{Event, Parts};
 use quorate::time::{Clock, Timestamp};
-use quorate::transport::{Link, MemoryNetwork, Secret, Socket};
 use quorate::{Change, Config, ErrorKind, Follower, Json, Node};
+use quorate_cluster::CopyMode;
+use quorate_data::command::eviction::EvictionPolicy;
+use quorate_disk::locks::Place;
+use quorate_net::transport::{Link, MemoryNetwork, Secret, Socket};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::ids::{FormationId, GroupId, NodeId};
-use quorate::membership::{self, Facts, Membership, Own, State, View, Wire};
-use quorate::transport::{
+use quorate_net::gossip::{self, Facts, Membership, Own, State, View, Wire};
+use quorate_net::transport::{
     self, Class, Credentials, Identity, MemoryNetwork, Parts, Purpose, Secret, Socket, Transport,
 };
 use tokio::time::timeout;
@@ -52,7 +52,7 @@ async fn start_as(network: &MemoryNetwork, number: u8, node: NodeId, secret: u8)
     let local = Own { cluster, node, generation: 1, address };
     let facts = Facts::new(&name, address, State::Joining);
     let seeds = vec!["10.0.0.1:7400".to_owned()];
-    let config = membership::Config::default();
+    let config = gossip::Config::default();
     let membership = Arc::new(Membership::start(config, local, wire, seeds, facts).await.unwrap());
     let receiving = Arc::clone(&membership);
     tokio::spawn(async move {

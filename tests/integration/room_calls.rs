@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::host::Place;
 use quorate::node::Parts;
 use quorate::presence::colyseus::{self, Calls};
 use quorate::pubsub::{Kind, Subscriber};
 use quorate::time::{Clock, Timestamp};
-use quorate::transport::{MemoryNetwork, Secret, Socket};
 use quorate::{Config, Node};
+use quorate_disk::locks::Place;
+use quorate_net::transport::{MemoryNetwork, Secret, Socket};
 use tokio::time::{sleep, timeout};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -19,7 +19,8 @@ fn address(number: u8) -> SocketAddr {
 }
 
 async fn start(network: &MemoryNetwork, number: u8) -> Node {
-    let mut config = Config { bind: colyseus::bind(), ..Config::default() };
+    let mut config = Config::default();
+    config.bind = colyseus::bind();
     config.cluster.secret = Some(Secret::generate([7; 32]));
     config.node.listen = address(number);
     config.node.seeds = (1..number).map(|seed| address(seed).to_string()).collect();

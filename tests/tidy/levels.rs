@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use quorate::command::Level;
+use quorate_data::command::Level;
 
 /// The golden files. Lines after `# Level N` belong to level N; lines before any marker to level 2.
 const FILES: &[&str] = &[

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use napi::Result;
 use napi_derive::napi;
-use quorate::start::Discovery;
+use quorate::internal::start::Discovery;
 use tokio::sync::watch;
 
 use crate::call_queue::Stage;

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate::Node;
-use quorate::command::entry::Binding;
-use quorate::command::settings::{Setting, Settings};
-use quorate::command::{self, Command, Operation, Reply, Request, table};
 use quorate::node::{self, Claim, Interrupt};
 use quorate::presence::{self, Asked, ClusterPresence, Pipeline, Presence as _};
 use quorate::pubsub::{Kind, RequestError};
+use quorate_data::command::entry::Binding;
+use quorate_data::command::settings::{Setting, Settings};
+use quorate_data::command::{self, Command, Operation, Reply, Request, table};
 use tokio::time::Instant;
 
 use crate::driver_call::DriverCall;

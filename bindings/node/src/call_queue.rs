@@ -26,11 +26,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
 use quorate::Node;
-use quorate::command::Request;
 use quorate::ids::FormationId;
 use quorate::presence::driver::ClusterDriver;
 use quorate::presence::{self, ClusterPresence, Pipeline, Running};
 use quorate::pubsub::Subscriber;
+use quorate_data::command::Request;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -3,7 +3,7 @@
 //! Blocks the calling thread until the command ends, so only `bin/quorate.cjs` calls it.
 
 use napi_derive::napi;
-use quorate::variables::Variables;
+use quorate_base::variables::Variables;
 
 /// Runs a command line, given without the program name, and returns the exit code. `variables` has
 /// the entries of `process.env`.
@@ -11,5 +11,5 @@ use quorate::variables::Variables;
 #[must_use]
 pub fn run_command_line(words: Vec<String>, variables: Vec<(String, String)>) -> u32 {
     Variables::new(variables).make_default();
-    quorate::admin::main(words).into()
+    quorate::internal::admin::main(words).into()
 }

@@ -10,7 +10,7 @@ use napi::Result;
 use napi_derive::napi;
 use quorate::Node;
 use quorate::node::{DeploySetup, ServerState, Stance, grace_period};
-use quorate::variables::Variables;
+use quorate_base::variables::Variables;
 use tokio::sync::watch;
 
 use crate::call_queue::Stage;

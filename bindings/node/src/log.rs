@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Once;
 
-use quorate::variables::Variables;
+use quorate_base::variables::Variables;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;

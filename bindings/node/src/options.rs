@@ -6,14 +6,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::adapters::Ports;
-use quorate::bucket::Location;
+use quorate::internal::Ports;
+use quorate::internal::start::{Discovery, Preference};
 use quorate::node::config::{ClusterConfig, Url};
 use quorate::rendezvous::Project;
-use quorate::start::{Discovery, Preference};
-use quorate::transport::Secret;
-use quorate::variables::Variables;
 use quorate::{Config, rendezvous};
+use quorate_base::variables::Variables;
+use quorate_disk::object_store::Location;
+use quorate_net::transport::Secret;
 use serde::Deserialize;
 
 use crate::value::Failure;

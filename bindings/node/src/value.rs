@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use napi::bindgen_prelude::{Array, BufferSlice, Null, ToNapiValue, Unknown};
 use napi::{Env, Result};
-use quorate::command::Reply;
+use quorate_data::command::Reply;
 
 /// A value to be passed to JavaScript.
 #[derive(Clone, Debug)]

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::Node;
-use quorate::command::settings::Setting;
 use quorate::time::beat;
+use quorate_data::command::settings::Setting;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 

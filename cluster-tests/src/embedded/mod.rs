@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use quorate::adapters::{http, resp};
+use quorate::internal::{http, resp};
 use quorate::node::Node;
 use quorate::node::config::File;
 use tokio::net::TcpListener;

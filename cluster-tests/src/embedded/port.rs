@@ -5,11 +5,11 @@
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use bytes::{Bytes, BytesMut};
-use quorate::command::{Command, Operation, Reply, Request, Watched};
 use quorate::node::{Consistency, Node};
 use quorate::pubsub::{Cause, Delivery, Kind, Policy, Subscriber};
-use quorate::resp::{Decoder, Encoder, Limits, Version};
 use quorate::time::Clock;
+use quorate_data::command::{Command, Operation, Reply, Request, Watched};
+use quorate_data::resp::{Decoder, Encoder, Limits, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::command::{
+use quorate::ids::{NodeId, SessionId};
+use quorate_cluster::Store;
+use quorate_data::command::{
     Action, Command, CounterCommand, Entry, HashCommand, KeyCommand, Operation, Reply, Request,
 };
-use quorate::consensus::Store;
-use quorate::ids::{NodeId, SessionId};
-use quorate::keyspace::{Keyspace, Limits};
-use quorate::storage::RealDisk;
+use quorate_data::keyspace::{Keyspace, Limits};
+use quorate_disk::log::RealDisk;
 
 use super::calls::request;
 use super::connection::Words;
@@ -51,7 +51,8 @@ pub(super) async fn logs(cluster: &mut Cluster, keys: &BTreeSet<String>) -> Outc
     let (slots, mut full_logs) = (cluster.slots(), 0);
     cluster.kill_all(&slots).await?;
     for slot in slots {
-        let to_failure = |error: quorate::storage::Error| Failure::new(format!("n{slot}: {error}"));
+        let to_failure =
+            |error: quorate_disk::log::Error| Failure::new(format!("n{slot}: {error}"));
         let disk = RealDisk::open(&cluster.data_folder(slot)).map_err(to_failure)?;
         let store = Store::open(Arc::new(disk), NodeId::from_random(1)).map_err(to_failure)?;
         let (first, mut keyspace) = store.snapshot(Limits::default()).map_err(to_failure)?;

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::command::Level;
+use quorate_data::command::Level;
 use serde_json::Value;
 
 use crate::harness::failure::{Outcome, ensure};

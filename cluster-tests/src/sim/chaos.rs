@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use quorate::node::status::Role;
-use quorate::storage::{Disk, Survival};
-use quorate::transport::Link;
+use quorate_disk::log::{Disk, Survival};
+use quorate_net::transport::Link;
 
 use super::fault::{Kind, Target};
 use super::setup::odds;

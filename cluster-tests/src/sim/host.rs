@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
-use quorate::consensus::CopyMode;
-use quorate::host::{MemoryHost, Place};
 use quorate::node::{Parts, Status};
-use quorate::storage::{Disk, SimDisk, Survival};
 use quorate::time::{Clock, Timestamp};
-use quorate::transport::{MemoryNetwork, Socket};
 use quorate::{Config, Node};
+use quorate_cluster::CopyMode;
+use quorate_disk::locks::{MemoryHost, Place};
+use quorate_disk::log::{Disk, SimDisk, Survival};
+use quorate_net::transport::{MemoryNetwork, Socket};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use quorate::Config;
-use quorate::command::Level;
 use quorate::node::status::{Role, Status};
-use quorate::storage::Survival;
+use quorate_data::command::Level;
+use quorate_disk::log::Survival;
 use serde::{Deserialize, Serialize};
 
 use super::fault::{Kind, Target};

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::consensus::CopyMode;
 use quorate::ids::NodeId;
 use quorate::node::status::{State, Status};
+use quorate_cluster::CopyMode;
 use serde::{Deserialize, Serialize};
 
 use super::setup::{Setup, odds};

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate::consensus::CopyMode;
 use quorate::node::{Parts, StartError};
 use quorate::{Config, Node, rendezvous};
+use quorate_cluster::CopyMode;
 use tokio::sync::{oneshot, watch};
 
 use super::invariants::Invariants;

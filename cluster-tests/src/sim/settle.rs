@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::Node;
-use quorate::command::{Command, Operation, Reply, Request};
-use quorate::consensus::CopyMode;
 use quorate::node::Consistency;
 use quorate::node::status::Role;
 use quorate::pubsub::Kind;
+use quorate_cluster::CopyMode;
+use quorate_data::command::{Command, Operation, Reply, Request};
 
 use super::clients::perform::perform;
 use super::setup::Workload;

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate::Config;
-use quorate::command::eviction::EvictionPolicy;
-use quorate::transport::{Link, Secret};
+use quorate_data::command::eviction::EvictionPolicy;
+use quorate_net::transport::{Link, Secret};
 use serde::{Deserialize, Serialize};
 
 use super::autoscaler::Plan;

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use quorate::host::MemoryHost;
 use quorate::ids::NodeId;
 use quorate::node::Status;
 use quorate::node::status::{Role, State};
-use quorate::storage::Survival;
-use quorate::transport::MemoryNetwork;
+use quorate_disk::locks::MemoryHost;
+use quorate_disk::log::Survival;
+use quorate_net::transport::MemoryNetwork;
 
 use super::autoscaler::Fleet;
 use super::chaos::ActiveFault;

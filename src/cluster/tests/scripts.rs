@@ -120,7 +120,8 @@ async fn an_aborted_script_has_no_effect_and_keeps_the_other_writes_of_its_batch
     let nodes = three_voters(&network).await;
     for node in &nodes {
         let time_max = Duration::from_millis(5);
-        let lua = quorate_data::lua::Config { time_max, ..Default::default() };
+        let mut lua = quorate_data::lua::Config::default();
+        lua.time_max = time_max;
         node.consensus.set_script_settings(ScriptSettings { lua, ..Default::default() });
     }
     let endless = "redis.call('hset', 'h', 'endless', 1) while true do end";

@@ -34,6 +34,7 @@ pub trait Watch: std::fmt::Debug + Send + Sync {
 /// `[scripts]`: resource limits for Lua scripts while this node is the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Config {
     /// CPU time limit per script. Default 5 s. Raised: a runaway script delays other writes for
     /// longer. Lowered: long scripts fail and have no effect.

@@ -9,6 +9,7 @@ use super::Error;
 /// The `[membership]` table. Values should be similar on all nodes, but need not be equal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Config {
     /// Interval between gossip rounds during changes; 25 times longer when idle. Default 200 ms. A
     /// higher value reduces traffic but spreads joins and facts proportionally slower.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Pub/sub limits and timeouts of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Config {
     /// Maximum size of a message's channel name plus payload. Default 16 MiB. A higher value lets a
     /// message use more memory on every node, and must fit the transport's `frame_max.publish` with

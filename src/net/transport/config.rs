@@ -12,6 +12,7 @@ use super::{Class, Error};
 /// The keys of the `[transport]` table. All are per node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Config {
     /// Interval between probes of the two peers that a node monitors. Other idle links wait up to
     /// 20 times as long. Default 500 ms; must be below `idle_timeout`. A higher value reduces idle

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The settings of a bridge to a Redis. `config/node.toml` explains them.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct BridgeConfig {
     /// `redis://[[user][:password]@]host[:port]`, or `rediss://` for TLS. Default: no bridge.
     pub url: Option<String>,

@@ -55,6 +55,7 @@ pub type Config = File<Unread, Unread>;
     default,
     bound(deserialize = "R: Default + Deserialize<'de>, H: Default + Deserialize<'de>")
 )]
+#[non_exhaustive]
 pub struct File<R, H> {
     /// Patterns of keys whose data is removed when its writer ends. Each adds a check per write.
     /// Default: none.

@@ -23,6 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 /// values take precedence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct ClusterConfig {
     /// The cluster's name. Nodes of different clusters refuse each other. Default `quorate`.
     pub id: Label,
@@ -217,6 +218,7 @@ impl ClusterConfig {
 /// The `[node]` table: general settings of this node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct NodeConfig {
     /// The name shown in status and logs. Default: the node's id.
     pub name: Option<Label>,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 /// `[http]`: the port for the page, health, status and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Config {
     /// Whether the port is opened. Default true.
     pub enabled: bool,

@@ -16,6 +16,7 @@ pub use crate::node::config::Password;
 /// `[resp]`: the port for Redis clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Config {
     /// Whether the port is opened. Default true.
     pub enabled: bool,

@@ -23,13 +23,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::host::Place;
 use quorate::node::Parts;
 use quorate::room::{Context, Event, Room, Rooms, Seat};
 use quorate::testing::Fleet;
 use quorate::time::{Clock, Timestamp};
-use quorate::transport::{Link, MemoryNetwork, Secret, Socket};
 use quorate::{Config, Effect, ErrorKind, Node, Result};
+use quorate_disk::locks::Place;
+use quorate_net::transport::{Link, MemoryNetwork, Secret, Socket};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 

@@ -207,6 +207,6 @@ async fn a_save_keeps_the_layout_of_the_first_format() {
     order(&mut seat, Order::Tick { work: 0 }).await;
     order(&mut seat, Order::AddSaved).await;
     let save = fleet.node(2).saved(b"room:counter/0").await.unwrap().unwrap();
-    let save: Save = quorate::codec::decode(&save).unwrap();
+    let save: Save = quorate_base::codec::decode(&save).unwrap();
     assert!(save.2.contains(r#""count":1"#) && save.6[0].1 == "ann", "{save:?}");
 }

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate::Node;
-use quorate::consensus::CopyMode;
-use quorate::host::Place;
 use quorate::node::{Config, Parts};
 use quorate::presence::{ClusterPresence, Error, Presence, Subscription};
 use quorate::time::Clock;
-use quorate::transport::{Secret, Socket};
+use quorate_cluster::CopyMode;
+use quorate_disk::locks::Place;
+use quorate_net::transport::{Secret, Socket};
 use tokio::time::timeout;
 
 use super::ensure_eq;

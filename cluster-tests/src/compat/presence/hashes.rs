@@ -1,7 +1,7 @@
 //! Checks of the hash calls, including the TTL that `hincrbyex` sets.
 
 use bytes::Bytes;
-use quorate::command::Reply;
+use quorate_data::command::Reply;
 
 use super::{Backend, checks, ensure_eq, gives, refused, to_failure, value};
 use crate::harness::failure::Outcome;

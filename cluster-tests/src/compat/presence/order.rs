@@ -1,8 +1,8 @@
 //! Checks of the ordering between calls, writes and messages.
 
 use bytes::Bytes;
-use quorate::command::Reply;
 use quorate::presence::{Asked, Queue};
+use quorate_data::command::Reply;
 
 use super::backend::payload;
 use super::{Backend, checks, ensure_eq, gives, to_failure, value};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::command::Reply;
 use quorate::presence::{Delivery, Error, Presence, RedisConfig, RedisPresence, Subscription};
+use quorate_data::command::Reply;
 use tokio::time::timeout;
 
 use super::backend::{TIMEOUT, payload};

@@ -65,7 +65,7 @@ async fn set_replaces_any_type_and_clears_the_ttl(backend: &Backend) -> Outcome 
     gives!(backend.any().set(key, value("v")), ());
     gives!(
         backend.any().command(vec![value("TTL"), key.clone().into()]),
-        quorate::command::Reply::Integer(-1)
+        quorate_data::command::Reply::Integer(-1)
     );
     gives!(backend.any().sadd(&format!("{key}s"), values(["m"])), 1);
     gives!(backend.any().setex(&format!("{key}s"), value("v"), 100), ());

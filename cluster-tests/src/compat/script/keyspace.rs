@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::codec::double;
-use quorate::command::{self, Command, Operation, Request};
-use quorate::keyspace::{Keyspace, Limits};
 use quorate::time::Timestamp;
+use quorate_base::codec::double;
+use quorate_data::command::{self, Command, Operation, Request};
+use quorate_data::keyspace::{Keyspace, Limits};
 
 use super::{Captures, Repeat, Script, Step, run};
 use crate::harness::failure::{Failure, Outcome};

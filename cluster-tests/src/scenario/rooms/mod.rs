@@ -59,7 +59,7 @@ fn failure(error: impl ToString) -> Failure {
 async fn start_node(folder: &Path) -> Outcome<Node> {
     let mut config = quorate::Config::default();
     // The last release can join only a cluster of its level.
-    config.cluster.feature_level_max = Some(quorate::command::Level::V0_5.number());
+    config.cluster.feature_level_max = Some(quorate_data::command::Level::V0_5.number());
     let builder = Node::builder().config(config).cluster(KIND).folder(folder.join("meeting"));
     builder.start().await.map_err(failure)
 }

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate::command::{Operation, Reply, Request};
-use quorate::consensus::CopyMode;
 use quorate::ids::{FormationId, NodeId};
 use quorate::node::status::State;
 use quorate::node::{Consistency, Status};
+use quorate_cluster::CopyMode;
+use quorate_data::command::{Operation, Reply, Request};
 
 use super::players::{Marker, ROOMS};
 use crate::check::history::Call;

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate::Config;
-use quorate::host::MemoryHost;
-use quorate::membership::Resolver;
 use quorate::node::config::LostMajority;
 use quorate::node::status::State;
-use quorate::storage::Survival;
-use quorate::transport::Link;
+use quorate_disk::locks::MemoryHost;
+use quorate_disk::log::Survival;
+use quorate_net::gossip::Resolver;
+use quorate_net::transport::Link;
 
 use super::Plan;
 use crate::sim::fault::Kind;

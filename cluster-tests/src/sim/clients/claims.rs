@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::Node;
-use quorate::command::{ClaimCommand, Command, Reply};
 use quorate::node::Claim;
+use quorate_data::command::{ClaimCommand, Command, Reply};
 use tokio::time::{sleep, timeout};
 
 use super::super::setup::odds;

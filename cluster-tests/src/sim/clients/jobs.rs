@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::Node;
-use quorate::command::{Command, Operation, Reply};
+use quorate_data::command::{Command, Operation, Reply};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::setup::odds;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::Node;
-use quorate::command::users::{Rules, UsersChange};
-use quorate::command::{Command, Operation, Reply, Request};
+use quorate_data::command::users::{Rules, UsersChange};
+use quorate_data::command::{Command, Operation, Reply, Request};
 use tokio::time::{sleep, timeout};
 
 use super::super::setup::Setup;

@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::Node;
-use quorate::command::{Operation, Request};
 use quorate::node::Consistency;
+use quorate_data::command::{Operation, Request};
 
 use self::context::ClientCtx;
 use super::host::Host;

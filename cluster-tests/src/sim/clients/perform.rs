@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::Node;
-use quorate::command::{Command, Operation, Reply, Request, Watched};
 use quorate::node::Error;
 use quorate::pubsub::Kind;
+use quorate_data::command::{Command, Operation, Reply, Request, Watched};
 use tokio::time::timeout;
 
 use crate::check::history::{Answer, Call, Outcome};

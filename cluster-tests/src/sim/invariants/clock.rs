@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
 use quorate::time::Timestamp;
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::Facts;

@@ -4,8 +4,8 @@
 //! committed without a quorum. Only the first report of a commit is checked. Acknowledgements of
 //! dead nodes count, and the voters may change between the commit and its report.
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::{Facts, is_quorum};

@@ -2,8 +2,8 @@
 //!
 //! Source: Raft paper, section 5.4.3; openraft ac3e5a89 (a snapshot conflicted with a commit).
 
-use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::NodeId;
+use quorate_cluster::witness::{Mark, Seen};
 
 use super::Violations;
 use super::facts::{Facts, Ledger};
@@ -55,7 +55,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate_cluster::witness::Seen;
 
     use super::super::fake_cluster::{FakeCluster, entry, mark};
 

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::{Facts, Quorums};

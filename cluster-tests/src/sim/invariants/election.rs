@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::{Facts, is_quorum};

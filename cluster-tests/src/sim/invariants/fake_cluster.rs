@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::command::{Action, Entry};
-use quorate::consensus::witness::{Applied, Ballot, Deed, Logged, Mark, Opened, Seen, Witness};
 use quorate::ids::{FormationId, NodeId, Placement, SessionId};
-use quorate::keyspace::Event;
 use quorate::time::Timestamp;
+use quorate_cluster::witness::{Applied, Ballot, Deed, Logged, Mark, Opened, Seen, Witness};
+use quorate_data::command::{Action, Entry};
+use quorate_data::keyspace::Event;
 
 use super::Invariants;
 
@@ -101,7 +101,7 @@ impl FakeCluster {
             let voters =
                 Some(vec![(1..=3).map(super::fake_cluster::node).collect::<BTreeSet<_>>()]);
             // Install the voters through a snapshot so that the log stays empty.
-            let installed = quorate::consensus::witness::Installed {
+            let installed = quorate_cluster::witness::Installed {
                 last: None,
                 voters,
                 digest: 0,

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::Facts;
@@ -40,8 +40,8 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
     use quorate::ids::FormationId;
+    use quorate_cluster::witness::Seen;
 
     use super::super::fake_cluster::{FakeCluster, entry, mark};
 

@@ -3,8 +3,8 @@
 //! Source: Raft paper, figure 3 and section 5.4. Checked at each election. Given log matching, it
 //! suffices to check the last entry committed under any earlier leader.
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::{Facts, MaxByIndex as _};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::{Logged, Mark, Seen};
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::{Logged, Mark, Seen};
 
 use super::Violations;
 use super::facts::{Facts, NodeFacts};

@@ -30,8 +30,8 @@ mod witnesses;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::consensus::witness::Mark;
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::Mark;
 
 use self::facts::{Facts, is_quorum};
 pub(super) use self::succession::EPOCHS_PER_TENURE;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::NodeId;
+use quorate_cluster::witness::{Mark, Seen};
 
 use super::Violations;
 use super::facts::Facts;

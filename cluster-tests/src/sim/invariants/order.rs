@@ -3,8 +3,8 @@
 //! Source: openraft's `RaftState`; Raft paper, section 7. Checked once a process has applied an
 //! entry.
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::Facts;
@@ -50,7 +50,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate_cluster::witness::Seen;
 
     use super::super::fake_cluster::{FakeCluster, applied, entry, mark};
 

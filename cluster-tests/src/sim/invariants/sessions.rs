@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use quorate::command::{Action, Reply};
-use quorate::consensus::witness::{Deed, Installed, Mark, Seen};
 use quorate::ids::{NodeId, SessionId};
-use quorate::keyspace::Event;
+use quorate_cluster::witness::{Deed, Installed, Mark, Seen};
+use quorate_data::command::{Action, Reply};
+use quorate_data::keyspace::Event;
 
 use super::Violations;
 use super::facts::Facts;
@@ -38,7 +38,7 @@ pub(super) struct Rule(BTreeMap<NodeId, Model>);
 
 impl Model {
     fn from_snapshot(installed: &Installed) -> Self {
-        let session = |saved: &quorate::consensus::witness::Kept| {
+        let session = |saved: &quorate_cluster::witness::Kept| {
             let (node, last) = (saved.node, saved.serial);
             (saved.session, Session { node, nonce: None, last, replies: VecDeque::new() })
         };

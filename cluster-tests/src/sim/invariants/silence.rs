@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::command::Action;
-use quorate::consensus::witness::{Deed, Mark, Seen};
 use quorate::ids::{NodeId, SessionId};
-use quorate::keyspace::Event;
 use quorate::time::Timestamp;
+use quorate_cluster::witness::{Deed, Mark, Seen};
+use quorate_data::command::Action;
+use quorate_data::keyspace::Event;
 
 use super::Violations;
 use super::facts::Facts;

@@ -4,8 +4,8 @@
 //! bindings to closed sessions or missing data, or with two sessions for one node. The witness
 //! triggers them every few hundred entries.
 
-use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
+use quorate_cluster::witness::Seen;
 
 use super::Violations;
 use super::facts::Facts;
@@ -28,7 +28,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate_cluster::witness::Seen;
 
     use super::super::fake_cluster::{FakeCluster, mark};
 

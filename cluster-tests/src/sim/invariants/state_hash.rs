@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::{Mark, Seen};
 
 use super::Violations;
 use super::facts::Facts;
@@ -57,7 +57,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate_cluster::witness::Seen;
 
     use super::super::fake_cluster::{FakeCluster, mark};
 

@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate::command::Action;
-use quorate::consensus::witness::{Applied, Mark, Seen};
 use quorate::ids::{FormationId, NodeId, SessionId};
-use quorate::keyspace::Event;
+use quorate_cluster::witness::{Applied, Mark, Seen};
+use quorate_data::command::Action;
+use quorate_data::keyspace::Event;
 
 use super::Violations;
 use super::facts::Facts;
@@ -108,7 +108,7 @@ impl super::Rule for Rule {
 mod tests {
     use std::sync::Arc;
 
-    use quorate::command::{Entry, Request};
+    use quorate_data::command::{Entry, Request};
 
     use super::super::fake_cluster::{FakeCluster, batch, entry, mark};
     use super::*;

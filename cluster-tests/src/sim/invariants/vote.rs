@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::{Ballot, Seen};
 use quorate::ids::{FormationId, NodeId};
+use quorate_cluster::witness::{Ballot, Seen};
 
 use super::Violations;
 use super::facts::Facts;

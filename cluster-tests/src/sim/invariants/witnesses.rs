@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate::consensus::witness::{Look, Seen, Witness};
+use quorate_cluster::witness::{Look, Seen, Witness};
 
 /// Far more events than one step can produce.
 const PENDING_MAX: usize = 1 << 20;

@@ -7,15 +7,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::bucket::Bucket;
-use quorate::host::MemoryHost;
 use quorate::node::config::Url;
 use quorate::node::hold_start;
 use quorate::node::status::State;
-use quorate::storage::Survival;
-use quorate::transport::Secret;
-use quorate::variables::Variables;
 use quorate::{Config, Node, rendezvous};
+use quorate_base::variables::Variables;
+use quorate_disk::locks::MemoryHost;
+use quorate_disk::log::Survival;
+use quorate_disk::object_store::Bucket;
+use quorate_net::transport::Secret;
 
 use super::game::Game;
 use super::plan::{Flaw, Keeps, Routing, seconds};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate::bucket::Fault;
+use quorate_disk::object_store::Fault;
 
 use super::containers::{Container, Rollout};
 use super::plan::{Event, Flaw, Routing, seconds};

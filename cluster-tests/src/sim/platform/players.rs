@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::command::Reply;
+use quorate_data::command::Reply;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate::bucket::{Fault, Memory};
-use quorate::membership::Resolver;
+use quorate_disk::object_store::{Fault, Memory};
+use quorate_net::gossip::Resolver;
 
 use super::containers::Container;
 use super::plan::{Flaw, Listing};

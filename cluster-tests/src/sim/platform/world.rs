@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::Config;
-use quorate::bucket::Memory;
-use quorate::transport::{Link, MemoryNetwork};
+use quorate_disk::object_store::Memory;
+use quorate_net::transport::{Link, MemoryNetwork};
 use tokio::sync::watch;
 
 use super::containers::{Container, Rollout};

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate::Node;
-use quorate::command::settings::{Setting, Settings};
-use quorate::command::users::{Rules, UsersChange};
-use quorate::command::{Reply, Request};
 use quorate::node::Claim;
 use quorate::node::status::State;
+use quorate_data::command::settings::{Setting, Settings};
+use quorate_data::command::users::{Rules, UsersChange};
+use quorate_data::command::{Reply, Request};
 use tokio::time::{Instant, sleep};
 
 use super::checker::{Holder, Item, Round, SharedChecker};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate::bucket::Fault;
+use quorate_disk::object_store::Fault;
 
 use self::DeployStep::{AwaitAside, Dns, Healthy, List, NeverPrepare, Signal, Suspend, Visit};
 use super::clients::Work;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::storage::Survival;
+use quorate_disk::log::Survival;
 use tokio::sync::mpsc;
 
 use super::machines::{Fleet, SLOTS, TICK};

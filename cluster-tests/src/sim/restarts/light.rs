@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate::node::Event;
 use quorate::node::status::State;
-use quorate::storage::Survival;
+use quorate_disk::log::Survival;
 
 use super::checker::Holder;
 use super::machines::{Fleet, SLOTS};

@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::host::MemoryHost;
 use quorate::ids::NodeId;
 use quorate::node::config::Url;
-use quorate::storage::Survival;
-use quorate::transport::{Link, MemoryNetwork, Secret};
-use quorate::variables::Variables;
 use quorate::{Config, Node, rendezvous};
+use quorate_base::variables::Variables;
+use quorate_disk::locks::MemoryHost;
+use quorate_disk::log::Survival;
+use quorate_net::transport::{Link, MemoryNetwork, Secret};
 use tokio::sync::watch;
 
 use super::checker::{Holder, SharedChecker};

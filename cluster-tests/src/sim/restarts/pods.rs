@@ -6,7 +6,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use quorate::transport::Link;
+use quorate_net::transport::Link;
 
 use super::clients::Work;
 use super::light::{Light, RoleStep};

@@ -1,10 +1,10 @@
 //! Starts in which the operator has forgotten a setting, or has mistaken it.
 
 use quorate::node::StartError;
-use quorate::storage::Survival;
-use quorate::transport::Secret;
-use quorate::variables::Variables;
 use quorate::{Config, rendezvous};
+use quorate_base::variables::Variables;
+use quorate_disk::log::Survival;
+use quorate_net::transport::Secret;
 use tokio::time::timeout;
 
 use super::machines::{Fleet, SLOTS};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate::node::Status;
 use quorate::node::status::State;
-use quorate::storage::Survival;
+use quorate_disk::log::Survival;
 use tokio::sync::mpsc;
 
 use super::checker::{Holder, Item, Voters};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::Node;
-use quorate::bucket::{Bucket, Fault, Memory};
 use quorate::ids::NodeId;
+use quorate_disk::object_store::{Bucket, Fault, Memory};
 
 use super::checker::Checker;
 use super::clients::Work;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::bucket::Fault;
+use quorate_disk::object_store::Fault;
 
 use super::light::{Light, RoleStep};
 use super::plan::Step::{

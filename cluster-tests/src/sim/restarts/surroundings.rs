@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use quorate::membership::Resolver;
+use quorate_net::gossip::Resolver;
 use tokio::sync::watch;
 
 use super::machines::{Fleet, SLOTS, address};

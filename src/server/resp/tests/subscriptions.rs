@@ -183,7 +183,8 @@ async fn binary_channels_and_payloads_pass_as_they_are() {
 
 #[tokio::test]
 async fn a_light_node_delivers_what_was_counted_before_a_subscription_ends() {
-    let config = pubsub::Config { graft_timeout: TIMEOUT, ..pubsub::Config::default() };
+    let mut config = pubsub::Config::default();
+    config.graft_timeout = TIMEOUT;
     let fleet = Fleet::start(1, &[1, 1], config).await;
     // Far slower than the client's socket, so that a command overtakes a message.
     fleet.network.set_default(Link { delay: Duration::from_millis(50), ..Link::default() });
