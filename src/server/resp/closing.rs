@@ -3,6 +3,15 @@
 //! A client that loses its connection sends its unanswered commands again. Invariant: a write that
 //! has begun gets its reply or its error before the connection closes, and no other command begins.
 //! The write's own deadline bounds that wait. Everything else gets [`GRACE`].
+//!
+//! A node that leaves closes the port after it has handed over its leadership and its vote.
+//!
+//! | The client | Its connection closes |
+//! |---|---|
+//! | Waits for a write, also in a pipeline, a transaction or a script | After the reply, or after the error at `consensus.request_timeout`. |
+//! | Is idle, or blocked in a pop | At once. An element that was popped meanwhile is put back. |
+//! | Is blocked in `BLMOVE` or `XREADGROUP` | When the cluster has ended the wait, with a reply if the client was served. Without a majority it closes after [`GRACE`], unless the command is younger than `consensus.request_timeout`. |
+//! | Waits for a read, or does not read its replies | After at most [`GRACE`]. |
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

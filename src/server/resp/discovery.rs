@@ -157,7 +157,7 @@ struct ProbeRound {
     answered: Vec<RedisEndpoint>,
 }
 
-/// Returns the reachable Redis ports, with the SENTINEL master first.
+/// Returns the reachable Redis ports. The first has served longest, and is the SENTINEL master.
 ///
 /// Other ports are probed, because a client may notice a death before the cluster does, and
 /// node-redis 5 waits forever for a dead master. Callers that arrive before a probe round starts

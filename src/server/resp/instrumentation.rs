@@ -12,7 +12,8 @@ use super::batch::ReplySource;
 use super::driver::Driver;
 
 impl Driver {
-    /// Counts a command that runs or is queued.
+    /// Counts a command that runs or is queued. The error of a queued command is counted for EXEC,
+    /// and the commands that a script calls are not counted.
     pub(super) fn count_call(&mut self, name: &'static str) {
         (self.last_command, self.batch.command, self.connection.command) = (name, name, name);
         let stats = &self.connection.shared.stats;

@@ -156,6 +156,9 @@ fn write_message(message: &Message, to: &mut Encoder<'_>) {
 /// ```text
 /// > quorate.lost  slow | link | keyspace  count or nil  id of the publisher's node or nil
 /// ```
+/// The count is nil if it cannot be known: a process has died with unsent messages, or this node
+/// was out of the cluster for `cluster.session_timeout`. The id is given only for the loss of a
+/// single publisher's link.
 fn write_lost(lost: &Lost, to: &mut Encoder<'_>) {
     let (cause, publisher): (&[u8], _) = match lost.cause {
         Cause::Slow => (b"slow", None),

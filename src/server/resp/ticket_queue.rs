@@ -21,6 +21,24 @@ use quorate_base::ordered::OrdMap;
 use super::socket::Socket;
 
 /// The tickets of one port.
+///
+/// They give the commands of different connections this order:
+///
+/// | Sent first | Sent later on another connection | Result |
+/// |---|---|---|
+/// | `SUBSCRIBE` | `PUBLISH` | The message arrives. |
+/// | A write or a blocking pop | A write or a blocking pop | They take effect in that order. |
+/// | A write | A read of its keys | The read waits for the write (`pending_writes.rs`). It may see later writes too. |
+/// | A write | `PUBLISH` | The message may come first, because it needs no majority. A subscriber that then reads at this node sees the write. |
+///
+/// There are three exceptions:
+///
+/// - A command waits for the earlier commands of its own connection, and other connections can
+///   overtake it meanwhile. Only a `SUBSCRIBE` does not wait for an earlier `SUBSCRIBE`.
+/// - Other connections can overtake a long pipeline when its time slice ends, which is after about
+///   250 commands (`time_slice.rs`).
+/// - On a runtime with several worker threads, as with `--threads` above 1, only the first row of
+///   the table holds.
 #[derive(Debug, Default)]
 pub(super) struct TicketQueue(Mutex<Tickets>);
 

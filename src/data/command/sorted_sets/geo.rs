@@ -134,6 +134,8 @@ pub enum GeoCommand {
     ///
     /// Reply: the members, each in an array with its details if there are any. Cost: O(members of
     /// the cells around the area). Source: <https://redis.io/commands/geosearch>, Redis 7.2.
+    ///
+    /// Members at equal distances stay in the order in which the search found them.
     Search {
         /// The search parameters.
         search: Search,
@@ -149,6 +151,8 @@ pub enum GeoCommand {
     ///
     /// Reply: the number of members stored. Cost: as for a search. Source:
     /// <https://redis.io/commands/geosearchstore>, Redis 7.2.
+    ///
+    /// The scores from `STOREDIST` can differ from those of Redis in their last bits.
     Store {
         /// The search parameters.
         search: Search,

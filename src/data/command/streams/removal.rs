@@ -32,6 +32,8 @@ pub enum References {
 ///
 /// Reply: per ID, 1 if removed, 2 if still referenced, -1 if missing or (`XACKDEL`) not pending.
 /// Cost: O(groups × log n) per entry. Source: <https://redis.io/commands/xackdel>, Redis 8.2.
+///
+/// Unlike in Redis, an invalid ID is an error even if the key or the group does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Removal {
     /// The key.

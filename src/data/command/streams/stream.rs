@@ -79,6 +79,8 @@ pub enum StreamCommand {
     ///
     /// Reply: the number of entries removed. Cost: O(log n) per entry. Source:
     /// <https://redis.io/commands/xdel>, Redis 7.2.
+    ///
+    /// Unlike in Redis, an invalid ID is an error even if the key does not exist.
     Delete {
         /// The key.
         key: Bytes,

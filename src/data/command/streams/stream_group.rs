@@ -67,8 +67,11 @@ pub enum GroupCommand {
     ///
     /// Reply: each stream that has results, with its entries; or a nil array. Cost: O(log n) per
     /// entry. Source: <https://redis.io/commands/xreadgroup>, Redis 7.2.
+    ///
+    /// It counts as a write even when it only waits.
     Read(GroupRead),
-    /// Acknowledges pending entries.
+    /// Acknowledges pending entries. Unlike in Redis, an invalid ID is an error even if the key or
+    /// the group does not exist.
     ///
     /// ```text
     /// XACK key group id [id …]
@@ -110,6 +113,8 @@ pub enum GroupCommand {
     ///
     /// Reply: the claimed entries, or their IDs. Cost: O(log n) per entry. Source:
     /// <https://redis.io/commands/xclaim>, Redis 7.2.
+    ///
+    /// Unlike in Redis, an invalid ID is an error even if the key or the group does not exist.
     Claim {
         /// The key.
         key: Bytes,

@@ -37,6 +37,8 @@ pub enum HyperLogLogCommand {
     /// ```
     ///
     /// Reply: the estimate. Cost: O(keys). Source: <https://redis.io/commands/pfcount>, Redis 7.2.
+    ///
+    /// Unlike in Redis, the estimate is not cached in the value.
     Count {
         /// The keys.
         keys: Vec<Bytes>,

@@ -56,6 +56,8 @@ impl ClientQueryHandler for Shared {
 }
 
 /// Forwards the command to the cluster's other ports and returns their lines.
+///
+/// A node that does not answer within 10 s is left out, with a warning in the log.
 async fn query_other_ports(shared: &Shared, words: &[Bytes]) -> Vec<u8> {
     let bytes_max = usize::try_from(shared.config.output_max.as_u64()).unwrap_or(usize::MAX);
     shared.backend.query_other_ports(shared, words, bytes_max).await

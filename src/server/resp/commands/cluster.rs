@@ -3,6 +3,16 @@
 //! Every node has all keys and accepts any command, so no client is redirected (MOVED, ASK). The
 //! slots are divided evenly among the serving nodes, in the same order on every node. Reply formats
 //! were recorded from Redis 7.0.15.
+//!
+//! Cluster clients send some commands to every master, and add up the replies. To make those totals
+//! right, each node answers only for its share, even to a client that is not in cluster mode:
+//!
+//! - `KEYS`, `SCAN`, `DBSIZE`, `PUBSUB NUMSUB`, `PUBSUB SHARDNUMSUB` and `PUBSUB SHARDCHANNELS`
+//!   cover only the node's slots (`slots.rs`).
+//! - `INFO keyspace` and `PUBSUB NUMPAT` report an equal share of the total.
+//! - `FUNCTION LOAD`, `FUNCTION RESTORE` and `FUNCTION DELETE` take effect for the whole cluster at
+//!   the first node that gets them. For the next minute, each other node answers the same command
+//!   once with success (`src/data/keyspace/lua/repeats.rs`).
 
 use std::sync::Arc;
 

@@ -161,7 +161,8 @@ fn select(connection: &mut Connection, words: &[Bytes]) {
 /// QUORATE.BIND <ON | OFF> [CONNECTION | NODE]
 /// ```
 /// Binds later writes to the lifetime of the connection or, with NODE, of the node. OFF reverts to
-/// the configured patterns. Earlier writes are unaffected.
+/// the configured patterns. Earlier writes are unaffected. A bound XREADGROUP, XCLAIM or XAUTOCLAIM
+/// binds the consumer; see `src/data/keyspace/bound/consumer.rs`.
 fn bind(connection: &mut Connection, words: &[Bytes]) {
     match parse_bind(words) {
         Ok(bind_to) => {

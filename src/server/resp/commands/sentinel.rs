@@ -151,6 +151,10 @@ fn node_fields(shared: &Shared, endpoint: &RedisEndpoint, name: String, flags: &
 }
 
 /// Lists all nodes but the master as replicas, or all nodes but this one as Sentinels.
+///
+/// Each of those nodes calls itself a master when it is asked. So a client that insists on a
+/// replica finds none, such as ioredis with `role: "slave"` or redis-rs with
+/// `SentinelServerType::Replica`.
 async fn list_peers(connection: &mut Connection, words: &[Bytes], flags: &'static str) {
     if !check_master_name(connection, words) {
         return;

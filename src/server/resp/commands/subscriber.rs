@@ -24,6 +24,11 @@ const POLICIES: [(&str, Policy); 3] = [
 /// ```
 /// POLICY applies to later subscriptions; the other options apply to all later deliveries. Without
 /// arguments, reports the options, queue size and losses.
+///
+/// When the queue is full, `disconnect` closes the connection, as Redis does, and `oldest` drops
+/// the oldest messages. With `latest`, a new message replaces the queued one of its channel, even
+/// if the queue is not full. CAUSAL holds a message back until this node has everything that the
+/// publisher's node wrote before publishing, but for at most `pubsub.causal_wait_max`.
 fn subscriber(connection: &mut Connection, words: &[Bytes]) {
     let args = words.get(1..).unwrap_or_default();
     if args.is_empty() {
