@@ -1,43 +1,11 @@
 //! Client-side caching: which reads are tracked, and when invalidations are written.
 //!
-//! See `commands/tracking.rs` for the commands and `raft/session/tracking.rs` for the table.
+//! See `commands/tracking.rs` for the commands, and `raft/session/tracking.rs` for the table of
+//! tracked keys and its limits. A key is invalidated as soon as the client's node has applied the
+//! change. A flush, `SWAPDB` or a loaded snapshot invalidates the whole cache.
+//!
 //! Invariant: a key is tracked before it is read, and no invalidation is written between then and
-//! the reply, so a stale value never follows its invalidation.
-//!
-//! # When a client is told
-//!
-//! A write on any node invalidates the caches of clients on all nodes. A key is invalidated as soon
-//! as the client's node has applied the change. A cached value is at most 2 s out of date, unless
-//! the node is frozen or the client cannot reach it. As with Redis, a client should send `PING` to
-//! detect that.
-//!
-//! The bound also holds when a node loses contact with the leader or falls behind, and so misses
-//! changes. It then invalidates its clients' whole caches every 1.5 s. If a connection is waiting
-//! for a reply at that moment, the node closes it after another 0.5 s.
-//!
-//! The whole cache is also invalidated after a flush or `SWAPDB`, and when the node loads a
-//! snapshot. An invalidation never arrives before the reply that it invalidates, except with
-//! `REDIRECT`.
-//!
-//! In `BCAST` mode, a client learns the names of changed keys even if its user may not read them.
-//! Deny `client|tracking` to users who must not see those names.
-//!
-//! # Differences from Redis
-//!
-//! - With `REDIRECT`, both connections must go to the same node.
-//! - A client can get a needless invalidation for a key that was written just before it read it.
-//! - A script makes its client track all keys in `KEYS`, whether or not it reads them.
-//! - The keys of `XREAD` with `BLOCK` are invalidated right after the reply.
-//! - During a migration, while Redis still takes the writes, the bridge invalidates a client's
-//!   whole cache after each reply.
-//!
-//! # Limits
-//!
-//! | What | Limit | Beyond it |
-//! |---|---|---|
-//! | A node's table of tracked keys. Each key takes 96 bytes plus its name, and 16 bytes for each client that has read it. | 32 MiB | Other keys are invalidated to make space. |
-//! | The invalidations that are queued for one connection | 1 MiB | The client's whole cache is invalidated. |
-//! | The prefixes of one connection | 256, of 1 KiB each | The command fails. |
+//! the reply, so a stale value never follows its invalidation on the same connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +24,9 @@ use super::registry::Registry;
 
 /// How long a running command may hold up the cache flush that follows a loss of the leader. After
 /// that the connection is closed, which also makes the client drop its cache.
+///
+/// A node that has no leader or falls behind misses changes, so it orders such a flush every 1.5 s
+/// (`node/cache.rs`). Together, the two times keep a cached value at most 2 s out of date.
 const LEADER_LOSS_GRACE: Duration = Duration::from_millis(500);
 
 /// Selects the keys for which a client receives invalidations.
@@ -68,7 +39,7 @@ pub(super) enum Mode {
     OptIn,
     /// All keys read, except after `CLIENT CACHING NO`.
     OptOut,
-    /// All keys with a registered prefix.
+    /// All keys with a registered prefix, even those that the client's user may not read.
     Broadcast,
 }
 
@@ -76,7 +47,8 @@ pub(super) enum Mode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) mode: Mode,
-    /// The id of the client that receives the invalidations instead.
+    /// The id of the client on this node that receives the invalidations instead. They can then
+    /// arrive before the reply that they invalidate.
     pub(super) redirect: Option<u64>,
     /// Whether to skip invalidations for the client's own writes.
     pub(super) is_no_loop: bool,
@@ -130,6 +102,8 @@ impl Tracking {
     }
 
     /// Returns the keys to track. `CLIENT CACHING` applies to one command or one transaction.
+    ///
+    /// A script tracks all keys in its `KEYS`, whether or not it reads them.
     fn keys_of(&mut self, route: Route, words: &[Bytes], is_queued: bool) -> Vec<Bytes> {
         let name = route.name();
         let mode = self.options.mode;
@@ -146,7 +120,8 @@ impl Tracking {
         if is_wanted && reads { table::keys_of(words) } else { Vec::new() }
     }
 
-    /// Call right before executing `requests`.
+    /// Call right before executing `requests`. A write that is applied between this call and the
+    /// read causes a needless invalidation.
     pub(super) fn begin(&mut self, requests: &mut [Request]) {
         self.tracker.track(&std::mem::take(&mut self.keys));
         if self.options.is_no_loop {
