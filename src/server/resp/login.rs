@@ -83,7 +83,8 @@ impl Login {
     }
 
     /// Records that the cluster accepted a request of this user. From then on, as in Redis, a
-    /// password change does not log the client out.
+    /// password change does not log the client out. Before that, removing the password of
+    /// `default` that the client has used does.
     pub(super) const fn confirm(&mut self) {
         self.unconfirmed = None;
     }
@@ -98,6 +99,11 @@ impl Shared {
 }
 
 /// Returns `true` for connection and health commands, which may run with outdated ACL users.
+///
+/// A node that has not caught up yet answers only these. So does a node that has lost contact with
+/// the leader, after 1 s plus `consensus.request_timeout`. Until then it may use the old
+/// permissions for pub/sub, `MONITOR`, the commands that it answers by itself, and those that it
+/// forwards as a bridge. If it has never seen a user, it keeps serving all of those to `default`.
 fn allows_stale_users(spec: &Spec) -> bool {
     match spec.group {
         "connection" | "sentinel" => !spec.has("admin") && spec.name != "client|tracking",
@@ -153,6 +159,14 @@ impl Connection {
     }
 
     /// Applies any change to the user, and stops whatever is no longer permitted.
+    ///
+    /// The connection closes if its user is removed, if it is subscribed to a channel that it may
+    /// no longer use, or if it is a monitor that has lost `MONITOR`. Subscribers and monitors also
+    /// close when the node's copy of the users becomes stale.
+    ///
+    /// A blocked client that loses a permission it needs gets `NOPERM` at once. An element that it
+    /// was about to pop goes back to its list, but a `BLMOVE` or `XREADGROUP` that was served at
+    /// that moment keeps its effect.
     pub(super) fn refresh_user(&mut self) {
         if self.login.changes.has_changed().unwrap_or(false) {
             let known = self.login.changes.borrow_and_update().clone();

@@ -100,6 +100,8 @@ impl User {
 
     /// Checks a request for the command `spec`. Cost: O(rules + keys × patterns).
     ///
+    /// As in Redis, key patterns do not restrict `KEYS`, `SCAN` or `FLUSHALL`, which name no keys.
+    ///
     /// # Errors
     /// Returns the denial of the selector that passed the most checks.
     pub fn check(&self, spec: &'static Spec, words: &[Bytes]) -> Result<(), Denial> {

@@ -121,6 +121,9 @@ impl User {
 
     /// Returns `true` if a client may log in with `password`. `port` is the port's password, which
     /// applies to `default`; if it is set, `nopass` does not allow a login without a password.
+    ///
+    /// The port's password stays valid beside those that `>password` adds. `resetpass` revokes it,
+    /// and `nopass` makes it valid again.
     #[must_use]
     pub fn accepts(&self, password: Option<PasswordHash>, port: Option<PasswordHash>) -> bool {
         let all = self.passwords(port);

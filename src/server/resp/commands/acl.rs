@@ -60,6 +60,7 @@ async fn delete(connection: &mut Connection, words: &[Bytes]) {
     change(connection, words, UsersChange::Delete(names)).await;
 }
 
+/// Replaces all users by those of this node's file. Users that still exist keep their connections.
 async fn load(connection: &mut Connection, words: &[Bytes]) {
     match connection.shared.backend.reread_users().await {
         Ok(Some(file)) => change(connection, words, UsersChange::Load(file)).await,
@@ -68,6 +69,8 @@ async fn load(connection: &mut Connection, words: &[Bytes]) {
     }
 }
 
+/// Changes the users, and replies when all nodes have applied that, or after 2 s. From then on, no
+/// node accepts a login or a command on keys under the old permissions.
 async fn change(connection: &mut Connection, words: &[Bytes], change: UsersChange) {
     let reply = loop {
         let replies = connection.execute_for_user(vec![change.clone().into()]).await;
