@@ -3,6 +3,9 @@
 //! Libraries have their own Lua state, which is only a cache: the keyspace stores their code, which
 //! is rerun on a cache miss. While loading, a library has no access to data, a clock or randomness,
 //! so it always registers the same functions.
+//!
+//! A library's local variables live only in that cache. They are reset when the leader changes or a
+//! function is killed, and a call that has to be run again changes them twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,60 +1,21 @@
-//! Runs Lua scripts. The caller executes their commands.
+//! Runs Lua scripts and functions, as Redis 7.2 does. The caller executes their commands.
 //!
 //! Wraps `mlua` with a sandboxed environment and resource limits. Invariants: scripts share no
 //! state, except the functions of one library; a script that exceeds its limits is stopped.
 //!
-//! # How scripts behave
+//! Scripts run on the leader, and the other nodes receive their writes (`src/data/keyspace/lua`).
+//! `docs/redis/commands.md` lists the differences from Redis, and `[scripts]` in `config/node.toml`
+//! the limits.
 //!
-//! Scripts and functions run as in Redis 7.2, but on the leader, and the other nodes receive their
-//! writes. A script that is loaded on one node is available on all. `[scripts]` in
-//! `config/node.toml` lists the limits.
-//!
-//! - A script takes effect at most once, even if the leader dies.
-//! - As in Redis, an error in the middle does not undo earlier writes. But a script that exceeds a
-//!   limit, or is stopped by `SCRIPT KILL` or `FUNCTION KILL`, has no effect at all.
-//! - `PUBLISH` returns 0, and the message is delivered after the script's writes; see
-//!   `src/data/keyspace/messages.rs`.
-//! - `TIME` returns the cluster's time, which does not advance during the script.
-//! - `math.random` gives different numbers in each run, unless the script seeds it.
-//!
-//! # Functions
-//!
-//! Function libraries are replicated, and are included in backups and RDB files. `FLUSHALL` keeps
-//! them. `FUNCTION DUMP` and `FUNCTION RESTORE` use the same payloads as Redis.
-//!
-//! - A library's local variables are not replicated, so keep state in keys. The variables are reset
-//!   when the leader changes or a function is killed, and a call that has to be run again changes
-//!   them twice.
-//! - The flag `no-writes` works as in Redis. With `allow-oom`, a function may exceed the memory
-//!   limit by a quarter, or by 64 MiB if that is more. Other flags have no effect.
-//! - In `FUNCTION STATS`, `running_script` is always nil.
-//!
-//! # Other differences from Redis
-//!
-//! - There is no `newproxy`.
-//! - A library cannot have two functions whose names differ only in case.
-//! - Besides the commands on keys, a script can call only `PING`, `ECHO`, `SELECT`, `TIME`,
-//!   `PUBLISH`, `SPUBLISH` and `PUBSUB`.
-//! - `cjson` and `cmsgpack.unpack` nest at most 128 levels, and pattern matching at most 200.
-//!   `cmsgpack.pack` writes nil for tables that are nested more than 16 levels deep.
-//! - A number between 2^62 and 2^63 is passed to a command with its exact digits, not in its
-//!   shortest form.
-//! - Some of Lua's library functions are replaced, to protect global variables and to enforce the
-//!   time limit. Their error texts can differ, as for `error`, `pairs`, `rawget`, `string.gsub` and
-//!   `struct.pack`.
-//!
-//! # `PUBSUB` in a script
-//!
-//! A script can call `PUBSUB`, but that takes extra round trips, because the leader does not know
-//! the subscriptions on other nodes. The leader undoes the script's run. The caller's node then
-//! asks all nodes, and sends the script again with their answers, for up to 8 runs in all. The
-//! script still takes effect only once, and only `redis.log` shows the undone runs.
-//!
-//! - The word `pubsub` must appear in the script's code or among its arguments.
-//! - A subscription is sure to be counted if it exists from before the call until the reply.
-//! - A node that does not answer never causes a false count of 0. The script waits instead, and
-//!   fails with `TRYAGAIN` after `consensus.request_timeout`. A count above 0 may lack that node's
-//!   subscribers.
+//! | Part | Files |
+//! |---|---|
+//! | A Lua state, and what scripts see in it | `sandbox.rs`, `prelude.lua`, `api.rs` |
+//! | Limits, and stopping a script | `limits.rs`, `fault.rs` |
+//! | Flags, and function libraries | `shebang.rs`, `library.rs`, `registration.rs` |
+//! | Arguments and replies | `value.rs` |
+//! | The libraries `cjson`, `cmsgpack`, `struct` and `bit` | `json.rs`, `message_pack.rs`, `struct_pack.rs`, `bits.rs` |
+//! | Replacements for parts of `string` and `math` | `string_lib.rs`, `pattern.rs`, `random.rs` |
+//! | `PUBSUB` in a script | `src/node/script_pubsub.rs` |
 
 #![expect(
     clippy::wildcard_enum_match_arm,

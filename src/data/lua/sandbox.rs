@@ -1,6 +1,10 @@
 //! One Lua state, with the scripts' environment and their compiled code.
 //!
 //! Invariant: only compiled code and the local variables of libraries outlive a script.
+//!
+//! Some of Lua's library functions are replaced, to protect global variables and to enforce the
+//! time limit. Their error texts can differ from those of Redis, as for `error`, `pairs`, `rawget`,
+//! `string.gsub` and `struct.pack`.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -154,6 +158,7 @@ impl Sandbox {
         self.protocol.reset();
         self.json.reset();
         self.lua.set_app_data(api::ScriptUser(calls.user()));
+        // `math.random` gives different numbers in each run, unless the script seeds it.
         let seed = calls.rng_seed();
         self.random.seed(u32::try_from((seed ^ (seed >> 32)) & 0xFFFF_FFFF).unwrap_or(0));
         let outcome = self.maybe_gc().and_then(|()| self.call(run, calls));

@@ -34,6 +34,8 @@ pub(super) fn check_copies(lua: &Lua, arguments: &MultiValue) -> mlua::Result<()
 }
 
 /// Converts the arguments of `redis.call`. Returns `None` unless all are strings or numbers.
+///
+/// Unlike in Redis, a number between 2^62 and 2^63 gets its exact digits, not its shortest form.
 pub(super) fn words(arguments: &MultiValue) -> Option<Vec<Bytes>> {
     let word = |value: &Value| match value {
         Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
