@@ -12,38 +12,8 @@
 //! The price is that while Redis takes the writes, the cluster's clients depend on the bridge, and
 //! embedded nodes cannot write.
 //!
-//! `docs/redis/migration.md` has the steps of a migration, and `[bridge]` in `config/node.toml`
-//! lists the permissions that the bridge needs in Redis.
-//!
-//! # When something breaks
-//!
-//! | Failure | What happens |
-//! |---|---|
-//! | The connection to Redis breaks before the promotion. | The bridge resumes where it stopped, or loads a new snapshot over the existing keys. If both together would exceed the memory limit, it empties the cluster first. If it loads snapshots again and again, raise `repl-backlog-size` and `client-output-buffer-limit replica` in Redis. |
-//! | The connection breaks while the bridge writes back. | The bridge writes all keys to Redis again, and then deletes those that the cluster does not have. It spares keys that the cluster refused before a forced promotion, because Redis has their only copy. |
-//! | The bridge's node dies. | Its clients are disconnected. Start a new bridge, which resumes and applies nothing twice. After a promotion, you must start writing back again, to an empty Redis. |
-//! | Redis dies while it takes the writes. | Commands fail, and messages are not relayed. `--promote --force` continues with what the cluster has, even if that is half a snapshot. **If Redis restarts empty, the cluster is emptied too.** |
-//! | Redis refuses a key or a function library that is written back. | The bridge names it, and retries every 5 s. `--demote` fails until Redis accepts it or you delete it. |
-//! | Redis evicts keys, or refuses more than 10,000. | `--demote` fails. The bridge writes all keys again after a minute, or when you demote. |
-//! | The cluster refuses a key or a command from Redis. | The bridge counts and logs it. `--promote` then needs `--force`. |
-//!
-//! # Limits
-//!
-//! - The source must be a single master, up to Redis 8.8 or Valkey 9.1, that allows `PSYNC`.
-//! - Before the promotion, the other nodes answer writes with `READONLY`, and their reads lag
-//!   behind Redis. While a snapshot loads, they can return a mix of old and new keys.
-//! - Writing back lags by seconds. It sends each changed key whole, in the format of `DUMP`.
-//! - A promotion or a demotion disconnects no client, but aborts the `EXEC` of any client that has
-//!   a `WATCH` open. A blocked command starts again with its full timeout, so an `XREAD` from `$`
-//!   may miss an entry.
-//! - The cluster knows only the scripts that have passed through the bridge. Others give `NOSCRIPT`
-//!   after the promotion.
-//! - A large stream loses those pending entries whose messages were already deleted from it.
-//! - The reply of `PUBLISH` counts the subscribers on its own side, and the bridge as one. While
-//!   Redis answers `PUBSUB`, it sees up to 256 of the cluster's subscribers for each channel, about
-//!   100 ms late.
-//! - Sharded messages (`SPUBLISH`) are relayed only while the cluster follows Redis.
-//! - Keys that were written through Redis are not bound, so they stay when their writer dies.
+//! `stages.rs` switches between the two sides. `docs/redis/migration.md` has the steps of a
+//! migration and what happens after a failure, and `quorate follow --help` has the limits.
 
 mod address;
 mod error;

@@ -2,6 +2,7 @@
 //! keys that Redis has rejected, reports them, and schedules their retries.
 //!
 //! Invariant: `report` returns `Some` whenever Redis may differ from the last state sent to it.
+//! A demotion fails for as long as it does.
 
 use std::time::Duration;
 

@@ -82,6 +82,10 @@ async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<!, Erro
 }
 
 /// Replaces all keys with the incoming snapshot. If the transfer fails, no old key is deleted.
+///
+/// The snapshot is loaded over the existing keys, so reads can return a mix of old and new ones
+/// meanwhile. If both together exceed the memory limit, this empties the cluster and fails, so that
+/// the snapshot is loaded again.
 async fn full_resync(
     shared: &Shared,
     link: &mut Link,
@@ -113,7 +117,8 @@ async fn full_resync(
 #[derive(Default)]
 struct Batch {
     operations: Vec<Operation>,
-    /// Sharded messages. `message_relay.rs` forwards all others.
+    /// Sharded messages, which are therefore relayed only while the cluster follows Redis.
+    /// `message_relay.rs` forwards all others.
     messages: Vec<Draft>,
     refusals: Vec<String>,
     bytes: usize,
