@@ -11,7 +11,8 @@ use axum::serve::IncomingStream;
 
 use super::listener::BoundedListener;
 
-/// Headers that proxies add to forwarded requests.
+/// Headers that proxies add to forwarded requests. A reverse proxy on this machine must add one, or
+/// all its requests count as local.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
 #[derive(Clone, Copy, Debug)]

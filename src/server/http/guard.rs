@@ -31,9 +31,15 @@ const NOT_READY: &str = "not ready; /status has the reason\n";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Route {
+    /// Always open. With a password, `/readyz` gives no reason.
     Probe,
+    /// Needs a login if this port or the Redis port has a password.
     Status,
+    /// Other machines need the password in `http.password_file`. This machine needs a login if
+    /// either port has a password, if the Redis user `default` needs one or lacks a permission, or
+    /// if only the Redis port requires client certificates.
     Page,
+    /// Backups, recovery and migration: only for this machine, and only with a login.
     Operator,
 }
 
@@ -75,6 +81,9 @@ impl Guard {
         }
     }
 
+    /// Returns `true` for the token, the password in `http.password_file` with any user name, or a
+    /// Redis user with all permissions. A restricted user cannot log in, because the rules of Redis
+    /// users do not limit what this port shows.
     fn accepts(&self, (user, password): &(Vec<u8>, Vec<u8>)) -> bool {
         self.token.matches(password)
             || self.password.as_ref().is_some_and(|own| own.matches(password))

@@ -3,119 +3,17 @@
 //! Only `recover` and `follow` change the node. Invariants: connections, time and request size are
 //! bounded; only local callers may change the node or export its data, and `guard.rs` checks them.
 //!
-//! # Who may use a route
-//!
-//! To open the status page from another machine, set `http.listen` and `http.password_file`, and
-//! log in with that password and any user name. Without TLS, the password is sent unencrypted.
-//!
-//! A node is *protected* if any of these holds:
-//!
-//! - Its HTTP port or its Redis port has a password. Such a password protects only this node.
-//! - The Redis user `default` needs a password or lacks a permission.
-//! - Its Redis port requires client certificates, and its HTTP port does not.
-//!
-//! | Route | Without protection | On a protected node |
-//! |---|---|---|
-//! | `/healthz`, `/readyz` | Open | Open; with a password, `/readyz` gives no reason |
-//! | `/status`, `/metrics` | Open | A login, if the HTTP port or the Redis port has a password |
-//! | The status page | Only the node's machine | A login; from other machines, only the password in `http.password_file` |
-//! | `/backup`, `/recover`, `/recover/dry-run`, `/follow` | Only the node's machine, with a login | The same |
-//!
-//! A login is HTTP Basic authentication, either with the password in `http.password_file`, or as a
-//! Redis user with all permissions. The rules of Redis users do not limit what the port shows. A
-//! request without a login must address the machine by its IP address or as `localhost`, except for
-//! the two health checks.
-//!
-//! **A reverse proxy on the node's machine must add `X-Forwarded-For`**, or all its requests count
-//! as local. `Forwarded`, `X-Real-IP` and `Via` have the same effect.
-//!
-//! The system user who runs the node needs no password for the `quorate` commands on its machine,
-//! which log in with a token from a private file. Other users pass `--password-file`, and `--user`
-//! if the password is that of a Redis user.
-//!
-//! # Health checks
-//!
-//! `/healthz` returns 200 while the process runs, even if it is still waiting for DNS. Use it as
-//! the liveness check of a standalone node. It does not notice a blocked event loop.
-//!
-//! `/readyz` returns 200 when the node has caught up and can serve. It fails on a node that is
-//! shutting down or has no majority. Use it to route traffic, and never to restart a process.
-//!
-//! # The status as JSON
-//!
-//! `/status` returns the JSON of `quorate status --json`, without the rooms that are set aside.
-//! These fields describe light nodes:
-//!
-//! | Field | Meaning |
+//! | Part | Files |
 //! |---|---|
-//! | `node.copy`, `members[].copy` | `false` for a light node, whose role is `observer`. |
-//! | `node.gateway` | The id of this light node's gateway, or else `null`. |
-//! | `counts` | `members`, `alive`, `replicas`, `replicas_alive`, `light` and `served`, which are the numbers of the metrics in `docs/reference/metrics.md`. |
+//! | `/healthz`, `/readyz`, `/status` | this file, and `startup.rs` until the node has started |
+//! | `/metrics` | `metrics.rs` |
+//! | The status page | `page`; `src/node/overview` gathers its data |
+//! | The operator's routes | `backup.rs`, `recover.rs`, `follow.rs` |
+//! | Who may use a route | `guard.rs`, `caller.rs`, `token.rs` |
+//! | Connections and TLS | `listener.rs`, `access.rs` |
+//! | Routes for a game's own server | `handler.rs`, `game.rs` |
 //!
-//! Replicas watch each other directly, by gossip. A light node counts as alive while it has a
-//! session, and judges all other nodes by their sessions too. Sessions cannot end without a leader,
-//! so during such an outage a light node still counts dead voters as alive.
-//!
-//! # The status page
-//!
-//! `/` is a read-only page about the whole cluster. A light node can serve it too, and needs no
-//! copy of the state for that.
-//!
-//! | Part | Shows |
-//! |---|---|
-//! | Totals | The number of processes, and the size of the state against its limit. With Colyseus or Rust rooms, also players and rooms. |
-//! | Notices | What is wrong now, why, and what to do. |
-//! | Processes | The status, players, rooms and load of each process, grouped by host or zone. In a fleet with light nodes, this part is called Replicas. |
-//! | Light nodes | The same for light nodes, with the gateway of each. It lists 32 at a time: those in trouble first, then by host. You can filter by name, host, zone, address or id. |
-//! | Events | Processes that joined, left, crashed or stalled, and rooms that moved. |
-//! | Rooms | The rooms of running processes, the fullest first. It also lists rooms that cannot move or that are set aside, with the reason. |
-//! | Charts | Requests, messages and latency since you opened the page, for up to five minutes. |
-//! | The search field | For a room id, its process. For a key, its type, size, expiry and owner, but never its value. |
-//! | Raft details | Each node's role and replication lag, the Raft term, elections, lost contact with the leader, and changes of the voters. |
-//!
-//! A process appears under its `node.name`. Without one, the page uses its name in PM2, its pod or
-//! its host, with its pid, whereas logs and metrics use the node's id. With movable Colyseus rooms,
-//! the column Release shows the value of `QUORATE_RELEASE`, or else a digest of the rooms' code.
-//!
-//! The number of players is Colyseus' `clients`, which includes reserved seats. A claim counts as a
-//! room if its name begins with `room:`.
-//!
-//! ## The status of a process
-//!
-//! | Status | Meaning |
-//! |---|---|
-//! | running | It is healthy. |
-//! | starting | It has not caught up with the cluster yet. |
-//! | slow | Its answers often take more than 50 ms, and four times as long as those of the others. |
-//! | stalled | Its event loop is blocked. After `hangTimeoutMs`, it ends or loses its rooms. |
-//! | leaving | It is shutting down cleanly. Afterwards only the event "left cleanly" remains. |
-//! | no answer | It does not answer, and the cluster has not removed it yet. |
-//! | died | It crashed or was killed. Another process on its machine has confirmed that by its lock file. |
-//! | gone | It stopped answering and was removed. The cause is unknown, because from another machine a crash looks the same as a freeze or a network failure. |
-//!
-//! A crashed process stays in the list for up to ten minutes, or longer if it still has a vote. Its
-//! row goes away when a process with the same name runs on that host. A process without a name is
-//! replaced by any that has started after its crash, or by a new container that has started just
-//! before it was killed in a deploy. The notice about the crash ends after one minute if another
-//! process has taken its place.
-//!
-//! ## How current the page is
-//!
-//! The page is not a long-term log. Each replica keeps the last 100 events and 100 batches of room
-//! moves in memory, including those of its light nodes. After a rollout, you see only what the new
-//! processes saw.
-//!
-//! Nodes gather figures for the page only while it is open and visible. It refreshes every 2 s, and
-//! every 5 s once the cluster has been healthy for 20 s. Each refresh polls all replicas, but at
-//! most 100 light nodes: those on the screen, some that are in trouble, and the others in rotation.
-//! So some figures lag in a large fleet:
-//!
-//! | What | How current it is |
-//! |---|---|
-//! | Joins, leaves, crashes, stalls and moved rooms | They appear at the next refresh, because light nodes report such events to their gateway. |
-//! | Slowness, problems and lost messages of a light node that is not on the screen | They appear when it is next polled, which is about every 75 s among 1,000 healthy processes. |
-//! | Charts | They use the last known rates of each process. Until a light node has been polled twice, it counts with the mean of the others. |
-//! | Players and rooms | Between two listings, the page waits 3 s for each 10,000 rooms. |
+//! `docs/fleet/operating.md` describes the routes and the page for operators.
 
 mod access;
 mod backup;
@@ -322,10 +220,13 @@ fn router(source: Arc<dyn StatusSource>) -> Router {
         .with_state(source)
 }
 
+/// Succeeds while the process runs. It does not notice a game's blocked event loop.
 async fn healthz() -> &'static str {
     "ok\n"
 }
 
+/// Succeeds when the node has caught up and can serve, and its game has started. It fails on a node
+/// that is shutting down or has no majority.
 async fn readyz(State(source): State<Arc<dyn StatusSource>>) -> Response {
     let node = source.node();
     if node.state == status::State::Ready {
@@ -338,6 +239,8 @@ async fn readyz(State(source): State<Arc<dyn StatusSource>>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
 }
 
+/// Returns the JSON of `quorate status --json`, without the rooms that are set aside. The help of
+/// that flag describes the fields.
 async fn status_json(State(source): State<Arc<dyn StatusSource>>) -> Response {
     Json(source.extended(true).into_json()).into_response()
 }

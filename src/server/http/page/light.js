@@ -1,5 +1,7 @@
 // Chooses which light nodes the page lists, and which ones it asks for their figures.
 // Knows no elements. Invariant: one refresh asks a bounded number of nodes, and every node gets its turn.
+// Joins, crashes, stalls and moved rooms do not wait for a turn, because light nodes report them to their gateways.
+// Slowness, problems and lost messages do, for about 75 s among 1,000 healthy processes.
 
 /** The most light nodes that one refresh asks. The serving node has the same limit. */
 const ASKED_MAX = 100;

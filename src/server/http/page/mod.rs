@@ -11,6 +11,10 @@
 //!
 //! All routes are read-only; `admission.rs` controls access. Invariants: the page loads no external
 //! resource; other sites cannot read or frame it; data is gathered only on request.
+//!
+//! `page.js` asks and draws, `processes.js` decides the status of each process, `light.js` chooses
+//! the light nodes to list and to ask, `figures.js` computes rates, and `advice.js` words the
+//! notices. A light node can serve the page too, and needs no copy of the state for that.
 
 pub(super) mod admission;
 #[cfg(test)]
