@@ -3,6 +3,9 @@
 //! A backup has the same layout. Invariant: a file under its final name was fully synced, so any
 //! fault in it is damage.
 //!
+//! The entries and segments that a snapshot covers are removed only after that rename. Likewise, a
+//! snapshot from another node is acknowledged only once it is durable.
+//!
 //! ```text
 //! file     "QUORSNAP" | format version, u32 | piece | piece … | last piece
 //! piece    kind, u8: 1 head, 2 chunk, 3 end | length, u32 | CRC32C of number of the piece (u64), kind, length and bytes, u32 | bytes

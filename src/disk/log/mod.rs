@@ -3,11 +3,9 @@
 //! Entries are opaque to this module. Invariants: data reported as durable survives a power cut;
 //! corruption causes an error that names the file and offset, never wrong data.
 //!
-//! With `node.data_dir`, one thread writes all that is queued as one frame, syncs it, and only then
-//! acknowledges it (`writer.rs`). Besides the entries, the log holds a few values in numbered
-//! slots, among them the node's id, its vote, the commit index and the formation
-//! (`src/raft/replica/log/mod.rs`). The log on disk is read only at the start. All other reads use
-//! the log in memory.
+//! `writer.rs` writes and syncs the log through `wal.rs`. The log on disk is read only at the start
+//! (`scan.rs`), and all other reads use `memory_log.rs`. `src/raft/observers/compaction.rs` decides
+//! when to take a snapshot and to remove old entries.
 //!
 //! This log is our own, because the crate `raft-log` writes its files itself, so no test could cut
 //! the power between two of its calls. The price is that each group of writes takes at least 512
@@ -15,7 +13,7 @@
 //!
 //! # The files of a data folder
 //!
-//! `NUMBER` stands for 16 hexadecimal digits.
+//! `NUMBER` stands for 16 hexadecimal digits. A user's own files are left alone (`series.rs`).
 //!
 //! | file | contents | described in |
 //! |---|---|---|
@@ -26,35 +24,6 @@
 //! | `yielded-log-NUMBER`, `yielded-snapshot-NUMBER` | The files that the node set aside when it last gave up its state to join another cluster. | `aside.rs` |
 //! | `yielding` | An empty marker that exists while those files are being renamed. | `aside.rs` |
 //! | `dump.rdb` | The file that `SAVE` writes, in the format of Redis. | `src/node/dumps.rs` |
-//!
-//! The folder may also have a user's files, which are left alone (`series.rs`).
-//!
-//! # Snapshots
-//!
-//! When the log has grown, the state is written as a snapshot in the background, synced and
-//! renamed. Only then are old entries and segments removed. A snapshot that another node has sent
-//! is durable before it is acknowledged.
-//!
-//! A node that receives a snapshot also needs the entries that were written during the transfer. So
-//! the log may grow for a node that lags, up to the largest of these sizes
-//! (`src/raft/observers/compaction.rs`):
-//!
-//! - Twice `consensus.snapshot_log_bytes`.
-//! - 8 MiB.
-//! - The size of the state. With a disk it is a quarter of that, because entries then count by
-//!   their smaller size on disk.
-//!
-//! When the log is that large, each node that needs more than half of it gets a snapshot instead,
-//! and the sender logs a warning. For a voter without a link, only the first size applies, and
-//! there is no warning.
-//!
-//! # A start
-//!
-//! The node reads the snapshot, and then the log. A write that a power cut has torn is dropped,
-//! because it was never acknowledged. Any other damage stops the start; `scan.rs` explains the
-//! difference. The restarted node takes no part in elections until the promises of its earlier
-//! process have expired (`src/raft/replica/restart.rs`). If its address has changed, the others
-//! learn that through gossip.
 
 #[doc(hidden)]
 pub mod aside;

@@ -1,7 +1,7 @@
 //! Reads one segment of the log and distinguishes a torn tail from damage.
 //!
 //! Read-only. Invariant: a tail classed as torn was never acknowledged, provided that the disk kept
-//! what it reported as synced.
+//! what it reported as synced. A start therefore drops such a tail, and fails on any damage.
 //!
 //! Why: the writer handles one frame at a time. It writes the frame, syncs it, acknowledges it, and
 //! only then writes the next. So after a power cut, all frames but the last were synced. Each

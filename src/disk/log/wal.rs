@@ -54,7 +54,8 @@ pub enum Write<E> {
         /// The caller's opaque id of that entry, returned on recovery.
         id: Bytes,
     },
-    /// Stores a metadata value, replacing the slot's previous value.
+    /// Stores a metadata value, replacing the slot's previous value. The slots hold the node's id,
+    /// its vote, the commit index and the formation, among others (`src/raft/replica/log/mod.rs`).
     Set {
         /// The slot number.
         slot: u8,
