@@ -1,8 +1,8 @@
 //! Resolves the configured addresses of the cluster (the *seeds*) through DNS, again and again, and
 //! collects the other addresses that this node should dial.
 //!
-//! Lookups are frequent while something depends on them: an election, a vote, or a shutdown.
-//! Invariant: a failed lookup never shows that a node is gone.
+//! Names are looked up twice a second while something depends on them: an election, a vote, or a
+//! shutdown. Invariant: a failed lookup never shows that a node is gone.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,33 +1,14 @@
-//! Remembers which addresses the cluster's DNS name has resolved to over time, and which it has
-//! dropped. There is no I/O here.
+//! Remembers which addresses the cluster's DNS name has *listed*, that is, resolved to, and which
+//! it has dropped. This applies to a URL with exactly one name. There is no I/O here.
 //!
-//! A hosting platform starts a new container, waits until it is healthy, and ends the old one,
-//! often without notice. The two share no disk and no kernel, so no lock file proves the death. An
-//! old container that exits in order hands its vote over, and with a store the lease lapses.
-//! Otherwise DNS is the only thing that shows the end of a container, so the survivors use it to
-//! decide whether they may stop waiting. The price is a halt of some seconds, and the assumptions
-//! below. `src/cluster/recovery/machine/decision/removal.rs` decides who continues.
+//! A hosting platform often ends an old container without notice. It shares no disk and no kernel
+//! with the new one, so no lock file proves the death. Without a store's lease, only DNS shows that
+//! end, so the survivors use it to decide whether they may stop waiting
+//! (`src/cluster/recovery/machine/decision/removal.rs`). The price is a halt of some seconds, and
+//! the assumptions below.
 //!
-//! Invariant: an address is dropped only by answers that list this node.
-//!
-//! # When an address is dropped
-//!
-//! This applies to a URL with exactly one DNS name, which *lists* the addresses that it resolves
-//! to. While a node has no leader, it looks the name up twice a second. It counts an address
-//! as *dropped* when all of this has held for 2 s:
-//!
-//! 1. The node itself has seen the address listed, either together with its own, or before its own
-//!    was first listed. A sighting from before the present node got that address does not count.
-//! 2. The name lists the node's own address, and not that one.
-//! 3. The answer has at most seven addresses. Resolvers cut longer ones, so an omission would prove
-//!    nothing.
-//! 4. The URL does not name the address itself.
-//!
-//! An empty answer and a failed lookup therefore drop nothing.
-//!
-//! A cache can hide a container's whole life. So the first condition is waived after 30 s for a
-//! node that has fallen silent by then, provided that DNS has dropped some other address. That time
-//! counts from when the two nodes met, or from this node's own listing if that is later.
+//! Invariant: an address is dropped only by answers that list this node. [`DnsHistory::view`] has
+//! the whole rule.
 //!
 //! # Assumptions about DNS
 //!
@@ -44,29 +25,7 @@
 //! has ended. Two sides could then serve only if each saw itself listed and the other dropped, as
 //! when DNS drops them in turns during one partition.
 //!
-//! Docker's DNS on one host meets these assumptions. So does a headless service of Kubernetes that
-//! publishes addresses which are not ready, unless a pod is deleted by force. For Railway, Render
-//! and Fly.io they are taken from the documentation, and have not been observed. **They do not hold
-//! where a partition changes DNS**, as with Consul's health checks or Docker Swarm, or where the
-//! records are edited by hand. So the mechanism is off by default, except with the private name of
-//! one of those three platforms. `trust_dns=deploys` in the URL turns it on.
-//!
-//! If the assumptions are violated, both sides of a partition can serve until it ends. One side
-//! then yields, and `merge.rs` merges its changes, which can lose conflicting writes. With `deploys`,
-//! that can happen only within ten minutes of a deploy or a scale-out, while two deployments share
-//! the votes, or with at most two voters. With `trust_dns=true` it can happen at any time.
-//!
-//! Even if they hold, a deploy that kills most voters, or the only voter, without notice can lose
-//! writes. The other containers continue without those that they had not received, and report that.
-//! `readiness_gate.rs` makes this rare.
-//!
-//! # Containers that are still starting
-//!
-//! Without a health check, a platform signals the old container while the new one is still loading.
-//! So the last node of a fleet without a store or a data folder looks the name up again before it
-//! leaves. It stays, and keeps serving, while the name lists an address that has appeared in the
-//! last ten minutes and has never had a session. If that container never joins, the platform's kill
-//! ends the wait.
+//! `docs/reference/guarantees.md` says where the assumptions hold, and what a violation costs.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -207,6 +166,11 @@ impl DnsHistory {
     }
 
     /// Returns the addresses of containers that are still starting.
+    ///
+    /// Without a health check, a platform signals the old container while the new one is still
+    /// loading. So the last node of a fleet without a store or a data folder keeps serving while
+    /// there is such an address (`src/cluster/voters/reasons_to_stay.rs`). If that container never
+    /// joins, the platform's kill or [`START_TIME`] ends the wait.
     pub(super) fn starting(&self, now: Instant) -> Vec<IpAddr> {
         let is_new = |entry: &Entry| entry.listed_at.is_some_and(|at| now - at < START_TIME);
         let all =
@@ -222,6 +186,21 @@ impl DnsHistory {
     }
 
     /// Returns what a recovery may rely on at `now`.
+    ///
+    /// An address counts as *dropped* when all of this has held for [`OMISSION_TIME`]:
+    ///
+    /// 1. This node has seen the address listed, either together with its own, or before its own
+    ///    was first listed. A sighting from before the present node got the address does not count.
+    /// 2. The name lists this node's own address, and not that one.
+    /// 3. The answer has at most [`ANSWER_LEN_MAX`] addresses, so it is not cut short.
+    ///
+    /// An empty answer and a failed lookup therefore drop nothing. `bootstrap.rs` also exempts the
+    /// addresses that the URL itself names.
+    ///
+    /// A cache can hide a container's whole life. So the first condition is waived after
+    /// [`DnsView::CACHE_TIME_MAX`] for a node that has fallen silent by then, provided that DNS has
+    /// dropped some other address. That time counts from when the two nodes met, or from this
+    /// node's own listing if that is later.
     pub(super) fn view(&self, now: Instant, own: IpAddr) -> DnsView {
         let Some(last) = self.conclusive_at.filter(|at| now - *at <= OMISSION_TIME) else {
             return DnsView::default();
