@@ -2,81 +2,17 @@
 //! meet, one *yields* and joins the other, the *winner*. Its changes are then merged into the
 //! winner, and conflicts are saved to files.
 //!
-//! A fleet can split if `lost_majority=continue` lets both sides of a partition serve, if an operator
-//! begins an empty cluster while a seed does not answer, or if DNS drops a running node during
-//! a partition. `src/cluster/recovery/machine/moves.rs` says which side yields, and
-//! `src/data/keyspace/snapshot/merge.rs` compares the two states. Invariant: a merge ends only when
-//! every change is in the state or in a file.
+//! Invariant: a merge ends only when every change is in the state or in a file.
 //!
-//! # What is merged
-//!
-//! Only a state that has diverged is merged. An older copy of the winner's own history is replaced.
-//! The comparison covers only what has changed since the last point that both histories share, so a
-//! key that the winner has deleted does not come back merely because the other side still has it.
-//! Data that is tied to a running process is not merged, because that process writes it again.
-//!
-//! For keys, the rules are:
-//!
-//! - If the winner lacks a changed key, the key is copied with its expiry time, unless the winner
-//!   remembers deleting it since the split.
-//! - If both sides have the key with different values, the winner's value stays, even if only the
-//!   yielding side has changed it. Values are compared whole, so the fields of a hash are not
-//!   merged.
-//! - A deletion is never carried over, so a key that only the yielding side has deleted comes back.
-//!
-//! For the rest of the state:
-//!
-//! | change on the side that yields | is merged |
+//! | question | file |
 //! |---|---|
-//! | a new claim with a saved state | yes, without its owner |
-//! | a later save or finish of a claim | unless either side has claimed the name again |
-//! | a new function library | unless the winner has one of that name |
-//! | a deleted function library | if the winner has the same code |
-//! | a deleted user | unless the winner has deleted that user too and created it again |
-//! | a change of the user `default` | if the winner is open to all clients, or if the sides share a history and the change adds a password that the winner lacks |
-//! | a new user with a password | if the winner is open to all clients, or if the sides share a history and the yielding side's older users are the same in the winner |
-//! | a setting that a command has changed | unless the winner has set it too, or it would evict keys |
+//! | which side yields | `src/cluster/recovery/machine/moves.rs` |
+//! | the rules for keys, claims, libraries, users and settings, and their limits | `src/data/keyspace/snapshot/merge.rs` |
+//! | the files with the conflicts | `merge_files.rs` |
+//! | why a machine that returns with an old copy does not repeat a merge | `merge_marker.rs` |
+//! | how a Redis port that had users stays closed if the winner has none | `src/node/users.rs` |
 //!
-//! Every other change is a *conflict*. That includes users from a users file, which each node
-//! applies itself, and any change that would fill the state beyond 63/64 of its size limit.
-//!
-//! # Conflicts
-//!
-//! Conflicts are saved in the machine's state folder (`merge_files.rs`). The log names the
-//! files, and so does the node's list of problems for an hour.
-//!
-//! | file | contents | how to use it |
-//! |---|---|---|
-//! | `split-….rdb` | the yielding side's values of the conflicting keys | Run `quorate serve --restore FILE --keep-state 0s` without `QUORATE_URL`, `QUORATE_SECRET` and `QUORATE_STORE`, and read them with a Redis client. |
-//! | `split-….txt` | every deletion that was undone, and conflicting users, function libraries and settings. Claims appear as comments. | The lines are commands for `redis-cli`. Run those that you want. |
-//!
-//! # Limits
-//!
-//! A merge relies on what each side remembers of its changes:
-//!
-//! - Changes to anything but keys are known only since the node last loaded a snapshot. Older
-//!   differences are conflicts.
-//! - A side remembers its last 16,384 deleted keys. A flush of more keys than that erases the
-//!   earlier ones.
-//! - It remembers its last 1,024 finished claims, and its last 1,024 deleted users and libraries.
-//!
-//! If a side may have deleted an item but no longer knows, `split-….txt` lists the deletion as a
-//! comment that begins with `# perhaps:`.
-//!
-//! # Redis users
-//!
-//! A node whose Redis port had users may join a cluster that has none. That must not open the port
-//! to everyone, so the node refuses commands until the cluster has users. If the merge brings none,
-//! the node writes its own users into the cluster after 10 s, and logs that (`src/node/users.rs`).
-//! If the cluster descends from the node's own, it restores only `default`, because the other users
-//! may have been deleted on purpose.
-//!
-//! # Which node merges
-//!
-//! Each node that has yielded gossips `<formation> <applied index> open|done`. The one with the
-//! highest index merges. The journal of a diverged state stays until its merge is done. The cluster
-//! then records the merge for a year (`merge_marker.rs`), so that a machine that returns with an
-//! old copy does not repeat it.
+//! `docs/fleet/recovery.md` says how a fleet can split, and what an operator does with the files.
 
 use std::io;
 use std::sync::Arc;
@@ -109,6 +45,9 @@ const BATCH_LIMITS: (usize, u64) = (256, 512 * 1024);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Gossips this node's copy of a yielded branch, and spawns the task that may merge it.
+///
+/// Only a state that has diverged is merged. An older copy of the winner's own history is just
+/// replaced. The journal of a diverged state stays until its merge is done.
 pub(super) async fn start(node: &Node, branch: DivergedState) {
     node.0.local_claims.carry_over_epoch(branch.keyspace.claims().last_epoch());
     if branch.keyspace.revision() <= branch.since {
@@ -138,6 +77,9 @@ fn merge_progress(member: &Member, formation: FormationId) -> Option<(u64, bool)
 }
 
 /// Returns `true` once this node should merge, or `false` once another node has.
+///
+/// Each node that has yielded gossips `<formation> <applied index> open|done`, and the one with the
+/// highest index merges.
 async fn wait_for_turn(fleet: &Fleet, branch: &DivergedState) -> bool {
     let started = Instant::now();
     let rank = (branch.applied, fleet.id);
@@ -285,7 +227,8 @@ impl Batch {
     }
 }
 
-/// Writes `items` to the cluster. Returns those that do not fit or were rejected.
+/// Writes `items` to the cluster. Returns those that were rejected, or that would fill the state
+/// beyond 63/64 of its size limit.
 async fn apply_items(node: &Node, inputs: &MergeInputs, items: &OrdSet<Item>) -> Vec<Item> {
     let mut batch = Batch::default();
     let mut refused = Vec::new();
@@ -348,7 +291,8 @@ async fn apply_claim(
     Ok(true)
 }
 
-/// Saves the conflicts, retrying until it succeeds. Returns a sentence that names the files.
+/// Saves the conflicts in the machine's state folder, retrying until it succeeds. Returns a
+/// sentence that names the files.
 async fn save_conflicts(
     node: &Node,
     branch: &DivergedState,

@@ -44,6 +44,11 @@ impl Unmerged {
     }
 
     /// Writes `<stem>.rdb` and `<stem>.txt` as needed. Returns a text that names them. Blocks.
+    ///
+    /// The first has the yielding side's values of the conflicting keys. The second has commands
+    /// for `redis-cli`: every undone deletion, and the conflicting users, function libraries and
+    /// settings. Claims appear as comments, and so does a deletion that is not certain, which
+    /// begins with `# perhaps:`.
     pub(super) fn save(&self, stem: &Path) -> io::Result<String> {
         let Self { state, conflicts, undone } = self;
         let mut locations = Vec::new();

@@ -4,6 +4,21 @@
 //! Decides which changes are safe to carry over and which conflict; `carry_over.rs` turns them into
 //! requests. Invariants: a change that is not known to be safe is a conflict; a deletion that the
 //! merge may undo is named.
+//!
+//! The comparison covers only what has changed since the last point that both histories share, so a
+//! key that the winner has deleted does not come back merely because the other side still has it.
+//! Bound state is not merged, because its process writes it again. Each method of `Comparison` has
+//! the rule for one kind of item.
+//!
+//! # Limits
+//!
+//! A merge relies on what each side remembers of its changes:
+//!
+//! - Changes to anything but keys are known only since the node last loaded a snapshot. Older
+//!   differences are conflicts.
+//! - A side remembers its last 16,384 deleted keys. After a flush of more keys than that, it
+//!   remembers neither those nor the earlier ones.
+//! - It remembers its last 1,024 finished claims, and its last 1,024 deleted users and libraries.
 
 use bytes::Bytes;
 use quorate_base::ordered::{OrdMap, OrdSet};
@@ -94,6 +109,11 @@ impl Comparison<'_> {
         self.barred == 0 || revision > self.barred
     }
 
+    /// A changed key that the winner lacks is safe, and is copied with its expiry time, unless the
+    /// winner remembers deleting it since the split.
+    ///
+    /// If both sides have the key with different values, the winner's value stays, even if only our
+    /// side has changed it. Values are compared whole, so the fields of a hash are not merged.
     fn keys(&mut self) {
         let Self { ours, winner, .. } = *self;
         for (database, db) in (0_u8..).zip(&ours.databases) {
@@ -146,6 +166,8 @@ impl Comparison<'_> {
         }
     }
 
+    /// A new claim with a saved state is safe, and is copied without its owner. A later save is
+    /// safe unless either side has claimed the name again.
     fn claims(&mut self) {
         let Self { ours, winner, .. } = *self;
         for (name, claim) in ours.claims.iter().filter(|(_, it)| it.saved.is_some()) {
@@ -166,6 +188,7 @@ impl Comparison<'_> {
         }
     }
 
+    /// A new function library is safe unless the winner has one of that name.
     fn libraries(&mut self) {
         let Self { ours, winner, .. } = *self;
         for library in ours.libraries.iter() {
@@ -178,6 +201,10 @@ impl Comparison<'_> {
         }
     }
 
+    /// A change of `default` or a new user with a password is safe if the winner is open to all
+    /// clients. Otherwise the sides must share a history. A change of `default` is then safe if it
+    /// requires a login where the winner requires none, and a new user if our older users are the
+    /// same in the winner.
     fn users(&mut self) {
         let Self { ours, winner, .. } = *self;
         let stamp = |name: &Bytes| ours.edits.stamp(&Item::User(name.clone()));
@@ -208,6 +235,8 @@ impl Comparison<'_> {
         }
     }
 
+    /// A setting that a command has changed is safe unless the winner has set it too.
+    /// [`Keyspace::admits`] later refuses one that would evict keys.
     fn settings(&mut self) {
         let Self { ours, winner, .. } = *self;
         if let Some((flags, revision)) = ours.notify.filter(|(_, revision)| *revision > self.since)
@@ -230,6 +259,9 @@ impl Comparison<'_> {
         }
     }
 
+    /// Finds the claims, libraries and users that our side has finished or deleted. That is safe if
+    /// the winner still has the same item: a claim that neither side has claimed again, a library
+    /// with the same code, or a user that it has not deleted and created again.
     fn deletions(&mut self) {
         let Self { ours, winner, since, .. } = *self;
         if since == 0 {
