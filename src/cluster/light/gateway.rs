@@ -3,7 +3,8 @@
 //!
 //! The replica is then their *gateway*, and has an ordered stream, a *feed*, to each.
 //! `replica/feeds.rs` queues the outcomes of log entries on it. Invariant: an answer is queued
-//! behind the outcomes of all entries that it may reflect.
+//! behind the outcomes of all entries that it may reflect. The gateway confirms a light node's read
+//! as it does its own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

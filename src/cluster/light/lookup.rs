@@ -23,6 +23,13 @@
 //!
 //! Two clusters still meet if the seeds are light nodes, because replicas keep dialling the seeds,
 //! and a light seed names its replicas.
+//!
+//! # When all replicas die
+//!
+//! A light node records the position of the log and the nodes that hold it, as an observer does.
+//! Once it is admitted to gossip, it can prove deaths, offer the journals on its machine, and
+//! continue from one of them. `recovery` decides which copy is the newest. A fleet counts as
+//! running while a light node runs. `docs/reference/guarantees.md` lists the outcomes.
 
 use std::time::Duration;
 

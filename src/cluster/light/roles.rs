@@ -129,6 +129,10 @@ async fn step(shared: &Light, is_settled: bool) {
 
 /// Returns the role that this light node should have. It accepts a promotion unless it cannot hold
 /// a copy.
+///
+/// It is `Never` with `copy=never` or too little memory, and otherwise `Pinned` if the node needs a
+/// copy. Failing that, it is `Never` without the right to vote, and `Reserve` if the node drains or
+/// is far from the leader.
 fn role_of_light_node(shared: &Light, recorded: SessionRole) -> SessionRole {
     let replica = &shared.replica;
     let uplink = &shared.replica.uplink;
@@ -158,6 +162,9 @@ fn role_of_light_node(shared: &Light, recorded: SessionRole) -> SessionRole {
 /// It asks for `Pinned` while it needs its copy, which also undoes a demotion. Every new replica
 /// starts as `Pinned`, so in a large fleet it must ask for `Replica` before the leader can demote
 /// it.
+///
+/// A node needs its copy with `copy=always`, `lost_majority=continue` or a data folder, for a call
+/// that needs one, during a merge, and as the gateway of a far region.
 fn role_of_replica(shared: &Light, recorded: SessionRole, is_settled: bool) -> SessionRole {
     let replica = &shared.replica;
     let peers = &shared.replica.links.peers;

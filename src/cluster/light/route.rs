@@ -3,6 +3,10 @@
 //!
 //! All writes share one stream. Invariant: a gateway never sends a batch again, and reports a batch
 //! as refused only if it has passed on nothing from that stream.
+//!
+//! Writes keep their session and serial number. When the gateway applies the entry, it sends the
+//! outcome on the light node's feed. After any break, the light node sends its pending batches
+//! again, and the state filters out the repeats.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -119,6 +123,11 @@ pub(crate) async fn serve(shared: &Light, inbound: Inbound) -> Result<(), Error>
 }
 
 /// Reports to the leader which of this node's light nodes are alive.
+///
+/// The silence of a light node may therefore be its gateway's fault. So the leader waits three
+/// session timeouts instead of one while the gateway is silent, and also for a light node that
+/// reports a lack of CPU time. `raft/requests/session_clocks.rs` extends this to ten in a large
+/// fleet.
 pub(crate) async fn renew(shared: Arc<Light>) {
     let replica = &shared.replica;
     let feeds = &shared.replica.state.feeds;

@@ -2,7 +2,7 @@
 //! large one, only the voters and a few spares, spread over machines and zones.
 //!
 //! [`plan`] is a pure function, and `light/roles.rs` makes each node follow its role.
-//! `light/mod.rs` lists the roles. With the default settings, the plan follows these rules:
+//! `SessionRole` lists the roles. With the default settings, the plan follows these rules:
 //!
 //! - In a fleet of up to eight nodes, every node has a copy.
 //! - In a larger fleet, the voters and two spares have one, on as many zones and machines as
