@@ -16,7 +16,8 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | which nodes vote, and when a dead voter is replaced | `plan/mod.rs` |
+//! | which nodes vote, and when a dead voter is replaced | `plan/choice.rs`, `plan/view.rs` |
+//! | the order of the steps in a change of voters | `plan/mod.rs` |
 //! | what counts as one machine | `machines.rs` |
 //! | what happens to the vote of a draining node | `plan/drains.rs` |
 //! | the steps and timeouts of a leave | `leave.rs` |

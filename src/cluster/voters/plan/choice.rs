@@ -83,7 +83,8 @@ fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liven
     );
     let has_dead = current.iter().any(|id| view.liveness(*id) == Liveness::Dead);
     let is_leaving = current.iter().any(|id| view.is_leaving(*id));
-    // Drop a dead voter only if it is replaced or the smaller set tolerates more failures.
+    // Drop a dead voter only if it is replaced or the smaller set tolerates more failures. So a
+    // dead third voter without a spare keeps its vote: two would not survive another death either.
     let is_improvement = size == view.target
         || view.fault_tolerance(&goal) > view.fault_tolerance(current)
         || is_takeover_pair(view, &goal);
@@ -96,6 +97,9 @@ fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liven
 
 /// Returns `true` for two voters that can take over from each other; see
 /// `recovery/machine/fast_path.rs`.
+///
+/// These are two processes on one host that keep their state in memory. They drop a dead third
+/// voter after `voter_replace_after`, so that either of them can continue while the other stalls.
 fn is_takeover_pair(view: &View, voters: &Nodes) -> bool {
     voters.len() == 2 && *voters == view.neighbours
 }

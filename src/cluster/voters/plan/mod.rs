@@ -9,51 +9,8 @@
 //! Invariants: no step passes through a voter set that lacks a responsive quorum in the view, and
 //! repeated planning reaches a fixed point.
 //!
-//! # Steps
-//!
-//! A change of voters takes these steps, in this order of priority:
-//!
-//! 1. Finish a change that an earlier leader has left half done.
-//! 2. Add the future voters as learners.
-//! 3. Once they are near the end of the log, move all votes in one joint change.
-//! 4. Remove the learners that are no longer needed.
-//!
-//! Votes move nearer to the rest of the fleet, or spread over more zones and machines, only while
-//! no other change is due.
-//!
-//! # Who gets a vote
-//!
-//! The number of voters is the configured target. With fewer live nodes, it is the largest odd
-//! number of them, except that two nodes both vote. `choice.rs` computes the set, and also splits
-//! the votes evenly between two machines or two deployments if either may have to continue alone.
-//!
-//! While any member has a data folder, only such nodes vote. A failed one therefore has no spare
-//! without a disk, and the cluster halts while all of them are stopped.
-//!
-//! A node whose game is still starting may well fail to start, so it gets a vote only as a last
-//! resort.
-//!
-//! The crash of a second voter halts the cluster. So in a fleet without a store, a single voter is
-//! careful with a newcomer whose lock file it cannot see. It keeps that node as a learner for
-//! `voter_replace_after` or, where DNS would show the end of a node, until DNS lists it. A
-//! hand-over does not wait for this, and a step to three voters waits only for nodes of another
-//! deployment.
-//!
-//! # Dead voters
-//!
-//! If a lock file proves that a voter has died, a spare node takes its vote at once. Otherwise the
-//! voter is replaced after it has been silent for `voter_replace_after`. If that setting is
-//! `"auto"` and there is a spare, the wait ends one second after `session_timeout` at the latest.
-//! An overloaded leader waits longer.
-//!
-//! Without a spare, a dead third voter keeps its vote, because two voters would not survive another
-//! death either. The exception is two processes on one host that keep their state in memory. They
-//! drop the dead voter after `voter_replace_after`, so that either of them can continue while the
-//! other stalls (`recovery/machine/fast_path.rs`).
-//!
-//! If a leaving leader has to promote its successor, that node also replaces a silent voter whose
-//! session has ended, whatever `voter_replace_after` says. With a store the silent voter stays,
-//! because removing it could give one of two machines the majority.
+//! [`plan`] orders the steps. `view.rs` says which nodes count as dead and which may get a vote,
+//! `choice.rs` computes the desired voters, and `drains.rs` decides the votes of draining nodes.
 
 mod choice;
 mod drains;
@@ -195,7 +152,8 @@ fn hand_over(view: &View, current: &Nodes) -> Decision {
     };
     let mut goal = current.clone();
     goal.insert(successor);
-    // Replace a voter that has gone. If it stayed, the successor's death could cost the quorum.
+    // Replace a voter that has gone, even before `voter_replace_after` has passed. If it stayed,
+    // the successor's death could cost the quorum.
     let has_gone = |id: &&NodeId| match view.liveness(**id) {
         Liveness::Responsive => false,
         Liveness::Silent => view.nodes.get(id).is_some_and(|node| node.session.is_none()),
@@ -211,6 +169,11 @@ fn hand_over(view: &View, current: &Nodes) -> Decision {
 }
 
 /// Plans for a leader that keeps its vote. `future_voters` are to replace draining voters.
+///
+/// A change adds the new voters as learners, and moves all votes in one joint change once they are
+/// near the end of the log. Votes move nearer to the rest of the fleet, or spread over more zones
+/// and machines, only while no other change of voters is due. Learners that are no longer needed
+/// are removed last.
 fn rebalance(view: &View, current: &Nodes, future_voters: &Nodes) -> Decision {
     let candidates = view.candidates();
     let goal = choice::goal(view, current, &candidates);

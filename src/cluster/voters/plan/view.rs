@@ -29,7 +29,12 @@ pub(crate) struct NodeView {
     pub(crate) awaits_demotion: bool,
     /// Whether the node's game is still starting, or gossip has yet to say so.
     pub(crate) is_starting: bool,
-    /// Whether the node is new to a single-voter fleet and nothing would prove its crash.
+    /// Whether the node is new to a single-voter fleet without a store, and nothing would prove its
+    /// crash. That lasts for `voter_replace_after` or, where DNS would show the end of a node,
+    /// until DNS lists it, for up to ten minutes.
+    ///
+    /// Such a node stays a learner if it would be the second voter. A step to three voters waits
+    /// only for nodes of another deployment, and a hand-over does not wait.
     pub(crate) is_unproven: bool,
     /// The node's deployment, if its platform names one and DNS would show the node's end.
     pub(crate) deployment: Option<u64>,
@@ -40,7 +45,9 @@ pub(crate) struct NodeView {
     pub(crate) is_settled: bool,
     /// Whether the node's log is close enough to the leader's for a promotion.
     pub(crate) is_caught_up: bool,
-    /// Whether the node failed to catch up in time, or is not allowed to vote.
+    /// Whether the node failed to catch up in time, or is not allowed to vote. While any member has
+    /// a data folder, only such nodes vote. A failed one therefore has no spare without a disk, and
+    /// the cluster halts while all of them are stopped.
     pub(crate) is_slow: bool,
     /// Whether the node is a learner that has had no session for too long.
     pub(crate) is_abandoned: bool,
@@ -68,7 +75,11 @@ pub(crate) struct View {
     pub(crate) has_store: bool,
     /// Whether the store's head may still say that the leader is alone; see `store/lone_holder.rs`.
     pub(crate) is_marked_alone: bool,
-    /// How long a voter may be silent before it is replaced.
+    /// How long a voter may be silent before it is replaced. One that is proven dead, as by a lock
+    /// file, is replaced at once.
+    ///
+    /// This is `voter_replace_after`. If that is `"auto"` and there is a spare, it is at most one
+    /// second more than `session_timeout`. An overloaded leader waits longer.
     pub(crate) replace_after: Duration,
 }
 
@@ -141,7 +152,7 @@ impl View {
     }
 
     /// Returns the non-voters that are eligible for promotion. One whose game is still starting is
-    /// the last resort.
+    /// the last resort, because it may well fail to start.
     pub(crate) fn candidates(&self) -> Nodes {
         let voters = self.configs.last();
         let is_eligible = |(id, node): &(&NodeId, &NodeView)| {
