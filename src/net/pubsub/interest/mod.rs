@@ -2,10 +2,8 @@
 //!
 //! A publisher sends a new channel to every replica. A node that has had no subscriber for
 //! `prune_after` messages of the channel answers with a *prune*, which tells the publisher to stop
-//! sending it. If the publisher is more than 25 ms away and waits for a count, the first message is
-//! enough. A *graft* tells the publisher to resume. A subscription to a pruned channel is in effect
-//! once each publisher has acknowledged the graft. A subscription to any other channel is in effect
-//! at once, and causes no traffic.
+//! sending it. A *graft* tells the publisher to resume. `peer_prunes.rs` has the publisher's side,
+//! and `prune_table.rs` the subscriber's.
 //!
 //! The alternative would be to announce subscriptions, which would cost each change two messages
 //! for each peer, and a wait. For a short-lived channel that is more than its few messages cost.
@@ -13,7 +11,8 @@
 //! replica.
 //!
 //! Invariant: a message published after a subscribe has resolved reaches the subscriber, or the
-//! subscriber is told that a stream broke.
+//! subscriber is told that a stream broke. [`Interest::handle`] says why that holds, and
+//! `tests/property` checks it with random interleavings, cuts and restarts.
 //!
 //! ```text
 //!  publisher                                                      subscribing node
@@ -23,24 +22,6 @@
 //!          ◄─────────────────────────────────────── Graft id ──   wait
 //!  forgets the prune ──────── Grafted id ─────────────────────►   record removed, subscribe resolves
 //! ```
-//!
-//! Why it holds:
-//! 1. A peer has a record of every channel that a publisher withholds from it. It records a prune
-//!    before sending it, and never prunes a channel whose graft is pending. It removes a record
-//!    only on the acknowledgement or on a newer stream.
-//! 2. A publisher forgets a peer's prunes when a stream to it ends and before one begins, so a
-//!    newer stream withholds nothing.
-//! 3. The acknowledgement travels on the peer stream, so later messages arrive after it.
-//! 4. Records for a publisher whose stream broke stay until a newer stream opens. A client that
-//!    subscribes meanwhile is not delayed. It gets a loss report immediately and again on
-//!    reconnect, because the withheld messages are unknown.
-//!
-//! Only the publisher can safely forget a prune, since it then just sends more, so it evicts when
-//! full. A subscribing node with a full table stops pruning until background grafts free space.
-//!
-//! `prunes_max` and `prunes_bytes_max` bound the tables of prunes, and the counts of unwanted
-//! messages take 256 KiB. If a graft is not acknowledged within `graft_timeout`, the stream is
-//! broken off. `tests/property` checks the invariant with random interleavings, cuts and restarts.
 
 pub(super) mod actions;
 mod peer_prunes;
@@ -107,7 +88,9 @@ pub(super) enum Event<'a> {
         publisher: NodeId,
         id: u64,
     },
-    /// A local subscription has been added to the table.
+    /// A local subscription has been added to the table. If its channel is pruned, it is in effect
+    /// once each publisher has acknowledged the graft. Otherwise it is in effect at once, and
+    /// causes no traffic.
     Subscribed {
         subscriber: SubscriberId,
         kind: Kind,
@@ -137,6 +120,10 @@ pub(super) enum Action {
     Refuse { publisher: NodeId, id: u64 },
 }
 
+/// When to prune, and the bounds of the two tables of prunes.
+///
+/// Only the publisher can safely forget a prune, since it then just sends more, so it evicts when
+/// full. A subscribing node with a full table stops pruning until background grafts free space.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// Number of unwanted messages that triggers a prune. Zero disables pruning.
@@ -189,6 +176,18 @@ impl Interest {
     }
 
     /// Applies an event and returns the resulting actions in a deterministic order.
+    ///
+    /// The module's invariant holds for these reasons:
+    ///
+    /// 1. A peer has a record of every channel that a publisher withholds from it. It records a
+    ///    prune before sending it, and never prunes a channel whose graft is pending. It removes a
+    ///    record only on the acknowledgement, on a newer stream, or when the publisher has stopped.
+    /// 2. A publisher forgets a peer's prunes when a stream to it ends and before one begins, so a
+    ///    newer stream withholds nothing.
+    /// 3. The acknowledgement travels on the peer stream, so later messages arrive after it.
+    /// 4. Records for a publisher whose stream broke stay until a newer stream opens. A client that
+    ///    subscribes meanwhile is not delayed. It gets a loss report immediately and again on
+    ///    reconnect, because the withheld messages are unknown.
     pub(super) fn handle(&mut self, event: Event<'_>) -> Vec<Action> {
         let limits = self.limits;
         match event {
