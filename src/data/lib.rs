@@ -4,24 +4,8 @@
 //! |---|---|
 //! | `rdb` | reading and writing Redis' formats: `DUMP` payloads and RDB files |
 //! | `command` | commands, replies and log entries as data; the table of commands |
-//! | `command/strings`, `command/hashes`, `command/lists`, `command/sets`, `command/sorted_sets`, `command/streams`, `command/keys` | the grammar and parser of each command, by type of value |
-//! | `command/extensions` | commands that Redis does not have |
-//! | `command/syntax` | arguments that several commands share |
-//! | `command/glob` | patterns of keys and channels |
-//! | `command/users` | users of the Redis port: Redis' ACL rules, the categories of commands, the check of a request |
 //! | `resp` | Redis protocol bytes ↔ frames |
 //! | `keyspace` | the replicated data, and what a log entry does to it |
-//! | `keyspace/strings`, `keyspace/hashes`, `keyspace/lists`, `keyspace/sets`, `keyspace/sorted_sets`, `keyspace/streams` | each type of value, and what its commands do |
-//! | `keyspace/keys` | commands on keys of any type and on whole databases |
-//! | `keyspace/expiry` | deadlines, and the removal of expired keys and fields |
-//! | `keyspace/waits` | blocking commands and the clients that wait |
-//! | `keyspace/bound` | state that is removed when its owner ends |
-//! | `keyspace/lua` | stored scripts and libraries of functions, and how the leader runs one on a fork of the state |
-//! | `keyspace/snapshot` | writing, restoring and comparing snapshots |
-//! | `keyspace/cost` | the size of the state, its limit, and the work of an entry |
-//! | `keyspace/eviction` | which keys may go at the limit, their recorded use, and their removal |
-//! | `keyspace/records` | how a database stores keys and values |
-//! | `keyspace/collections` | tables, trees and chunks that snapshots share with the state |
 //! | `lua` | the Lua sandbox: libraries, calls of commands, limits |
 //! | `colyseus_keys.rs` | the warning about imported keys of Colyseus that have a prefix or another database |
 //!

@@ -3,6 +3,14 @@
 //! Defines the commands, their parsers, their replies and the log entries. Pure: no clock, socket
 //! or state. `command/hashes/hash.rs` defines HSET, and `keyspace/hashes/hash.rs` applies it.
 //! Invariant: parsing never panics; invalid input yields an [`Error`] with the same text as Redis.
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `strings`, `hashes`, `lists`, `sets`, `sorted_sets`, `streams`, `keys` | the grammar and parser of each command, by type of value |
+//! | `extensions` | commands that Redis does not have |
+//! | `syntax` | arguments that several commands share |
+//! | `glob` | patterns of keys and channels |
+//! | `users` | users of the Redis port: Redis' ACL rules, the categories of commands, the check of a request |
 
 pub mod blocking;
 pub mod entry;

@@ -5,6 +5,20 @@
 //!
 //! Invariants: the same entries produce byte-identical state on every node, so the code uses only
 //! the entry and the state before it; `apply` never fails.
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `strings`, `hashes`, `lists`, `sets`, `sorted_sets`, `streams` | each type of value, and what its commands do |
+//! | `keys` | commands on keys of any type and on whole databases |
+//! | `expiry` | deadlines, and the removal of expired keys and fields |
+//! | `waits` | blocking commands and the clients that wait |
+//! | `bound` | state that is removed when its owner ends |
+//! | `lua` | stored scripts and libraries of functions, and how the leader runs one on a fork of the state |
+//! | `snapshot` | writing, restoring and comparing snapshots |
+//! | `cost` | the size of the state, its limit, and the work of an entry |
+//! | `eviction` | which keys may go at the limit, their recorded use, and their removal |
+//! | `records` | how a database stores keys and values |
+//! | `collections` | tables, trees and chunks that snapshots share with the state |
 
 mod answer;
 mod bound;
