@@ -1,7 +1,7 @@
 //! Metadata attached to a script call, and the trace of the script's commands for `MONITOR`.
 //!
 //! Each note is appended to [`Run::bindings`] as a dummy pattern, and a trace is encoded in a bulk
-//! reply. Reusing these types keeps the format compatible with nodes of older releases.
+//! reply. So neither needs a field of its own in the encoding of a call or a reply.
 
 use bytes::Bytes;
 use quorate_base::codec;

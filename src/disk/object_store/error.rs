@@ -56,7 +56,7 @@ impl Error {
     /// Returns the error for a request that the store has rejected without any effect.
     #[doc(hidden)]
     pub fn rejected(cause: Cause, text: impl Display) -> Self {
-        // Followers of 0.7.0 recognize a refused key by these words.
+        // The manual quotes the words for a refused key.
         let text = match cause {
             Cause::Busy => format!("{text}; it asks to try again later"),
             Cause::KeyRefused => format!("{text}; it refuses this key"),

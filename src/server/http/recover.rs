@@ -1,7 +1,7 @@
 //! `POST /recover`: lets an operator re-form the cluster from this node.
 //!
 //! `POST /recover/dry-run` only reports what would happen. It is a path of its own, because an
-//! earlier release would ignore a parameter, and recover.
+//! ignored parameter would turn it into a real recovery.
 //!
 //! Local callers only. Requires a custom header, which web pages cannot send cross-origin.
 //! Invariant: the response reports what may have been lost.

@@ -1,7 +1,7 @@
 //! The roles of sessions, and the entries with which the leader sets them.
 //!
-//! A new variant of [`Action`] would break the released API, so such an entry is a batch with one
-//! command. Its effect is in `keyspace/session.rs`. Invariant: it has session 0 and serial 0, which
+//! Such an entry is stored in logs as a batch with one command, and has no variant of [`Action`] to
+//! itself. Its effect is in `keyspace/session.rs`. Invariant: it has session 0 and serial 0, which
 //! no node's batch has.
 
 use quorate_base::ids::{NodeId, Placement, SessionId};

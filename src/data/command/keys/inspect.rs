@@ -106,7 +106,7 @@ pub const OBJECT_HELP: &[&str] = &[
 ];
 
 /// Overrides for lines of [`OBJECT_HELP`] below level 3. Replies are replicated state, so they must
-/// match release 0.2.0.
+/// stay the same when a log of level 2 is replayed.
 pub(crate) const OBJECT_HELP_V0_2: [(usize, &str); 2] = [
     (4, "    Always an error: how often keys are used is not recorded."),
     (6, "    Always 0: when keys were used last is not recorded."),

@@ -209,7 +209,7 @@ impl Reader<'_> {
         let is_logged = self.context.is_none_or(|context| context.is_logged);
         let is_idle_time = requested == Criterion::Recency;
         if is_idle_time && is_logged && self.keyspace.level < Level::V0_3 {
-            // Must match the reply of release 0.2.0 to the same entry.
+            // Replies are replicated state, and this is the reply at level 2.
             return Reply::Integer(0);
         }
         let criterion = self.keyspace.eviction_policy().criterion();

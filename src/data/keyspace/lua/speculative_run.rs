@@ -411,7 +411,7 @@ impl Calls for ScriptCalls<'_> {
         {
             (query.by, query.is_alphabetic) = (None, true);
         }
-        // Reject before recording the write, or an older node could not decode the entry.
+        // Reject before recording the write, or the entry would exceed the cluster's feature level.
         if let Some(error) = self.keyspace.level_error(&command) {
             return Ok(error.into());
         }

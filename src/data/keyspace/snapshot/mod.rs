@@ -269,7 +269,7 @@ pub struct Snapshot {
     sessions: Sessions,
 }
 
-// The released API has these auto traits. Not every field does, so they are implemented by hand.
+// Not every field has these auto traits, so they are implemented by hand.
 impl std::panic::UnwindSafe for Snapshot {}
 impl std::panic::RefUnwindSafe for Snapshot {}
 

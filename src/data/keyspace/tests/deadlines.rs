@@ -141,7 +141,7 @@ fn unix_time_defaults_to_the_replicated_clock() {
     let until = unix(&runner, HOUR);
     runner.run(&format!("SET k v PXAT {until}"));
     set_unix(&mut runner, -HOUR);
-    // A key written by an earlier version keeps its remaining TTL.
+    // A key that was written before the Unix time was first set keeps its remaining TTL.
     runner.expect(&[("TTL k", ":3600")]);
 }
 

@@ -13,7 +13,7 @@ export const PAGE_ROWS = 32;
 
 const inOrder = new Intl.Collator("en", { numeric: true }).compare;
 
-/** Nodes of older releases report no `copy`, and all have one. @param {{ copy?: boolean }} member */
+/** A member without `copy` counts as a replica. @param {{ copy?: boolean }} member */
 export const isLight = ({ copy }) => copy === false;
 
 /**

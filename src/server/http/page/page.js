@@ -197,7 +197,7 @@ async function askHistory({ nodes, status }) {
   const replicas = nodes.filter(({ report }) => report && !isLight(report));
   const key = JSON.stringify([replicas.map(({ report }) => report.happenings), status.members.map(({ session }) => session)]);
   if (key === history.key) return history.events;
-  // Behind a balancer, a node of an older release may answer. It has no profiles.
+  // The page can do without the profiles.
   const [events, profiles] = await Promise.all([ask("page/history"), ask("page/profiles").catch(() => ({}))]);
   // Names stay known when their gateway stops answering.
   for (const [id, profile] of Object.entries(profiles)) if (!(history.profiles[id]?.serial > profile.serial)) history.profiles[id] = profile;
@@ -245,7 +245,6 @@ function showRooms(listing) {
   const group = ({ name, rooms: some, players }) => [[name || "unnamed", "name"], [number(some), "number"], [number(players), "number"]];
   fill("rooms-list", listing.rooms.map((room) => [[[h("code", {}, room.id), " ", ...flags(room)], "name"], [room.name], [`${number(room.clients)}${room.max ? ` of ${number(room.max)}` : ""}`, "number"], [history.profiles[room.process]?.name ?? room.process]]));
   const obstacle = ({ example, rooms: some, reason }) => [[[h("code", {}, example), some > 1 ? ` and ${number(some - 1)} more` : ""], "name"], [reason, "name"]];
-  // Behind a balancer, a node of an older release may answer.
   fill("rooms-obstacles", (listing.obstacles ?? []).map(obstacle));
   fill("rooms-set-aside", (listing.set_aside ?? []).map(({ id, reason }) => obstacle({ example: id, rooms: 1, reason })));
   fill("rooms-kinds", listing.kinds.map(group));
