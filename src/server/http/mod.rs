@@ -11,7 +11,8 @@
 //! | The operator's routes | `backup.rs`, `recover.rs`, `follow.rs` |
 //! | Who may use a route | `guard.rs`, `caller.rs`, `token.rs` |
 //! | Connections and TLS | `listener.rs`, `access.rs` |
-//! | Routes for a game's own server | `handler.rs`, `game.rs` |
+//! | The page inside an application's own server | `handler.rs` |
+//! | The HTTP server of a Rust game | `game.rs` |
 //!
 //! `docs/fleet/operating.md` describes the routes and the page for operators.
 
