@@ -80,7 +80,7 @@ fn check_name(name: &[u8]) -> Result<(), Error> {
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     pub(super) functions: Vec<Function>,
-    /// The lowercase function names. Unlike in Redis, names that differ only in case are duplicates.
+    /// The lowercase function names. Unlike in Redis, two that differ only in case conflict.
     names: OrdSet<Vec<u8>>,
     bytes: usize,
 }

@@ -3,7 +3,7 @@
 //! This module handles connections, limits, authentication and the commands that need no replicated
 //! data. `src/data/resp` parses the protocol, and `src/data/command` and `src/data/keyspace` define
 //! the other commands. Invariant: a client's input is bounded and answered in order, as by a
-//! standalone Redis 7.2. `docs/redis/commands.md` lists the commands and how they differ from Redis.
+//! standalone Redis 7.2. `docs/redis/commands.md` lists the commands and their differences.
 //!
 //! | Topic | Files |
 //! |---|---|
