@@ -269,10 +269,6 @@ pub struct Snapshot {
     sessions: Sessions,
 }
 
-// Not every field has these auto traits, so they are implemented by hand.
-impl std::panic::UnwindSafe for Snapshot {}
-impl std::panic::RefUnwindSafe for Snapshot {}
-
 impl Keyspace {
     /// Takes a copy-on-write snapshot. Cost: O(shards + sessions + waits). While it exists, the
     /// first write to each shard or collection copies part of it; values stay shared.

@@ -39,10 +39,9 @@ function aboutWrites(view, figures) {
   const isServed = isLight(status.node) && status.node.state === "ready";
   if (status.voters.length > 0 && there < needed && !isServed) {
     const reports = [...figures.processes].filter(([, known]) => known.report && !known.error && !isLight(known.report));
-    // A node may hold acknowledged entries that it has yet to apply, so compare logs if all report their last term.
-    const hasTerms = reports.every(([, known]) => known.report.raft.last_log_term !== undefined);
+    // A node may hold acknowledged entries that it has yet to apply, so compare the logs.
     const [best] = reports.toSorted(([, { report: { raft: a } }], [, { report: { raft: b } }]) =>
-      hasTerms ? b.last_log_term - a.last_log_term || b.last_log - a.last_log : b.applied - a.applied);
+      b.last_log_term - a.last_log_term || b.last_log - a.last_log);
     const heir = best ? ` on ${nameOf(view, best[0])}, which has the most recent state` : "";
     return {
       level: "bad",
