@@ -8,7 +8,7 @@ import { folder, startRedis } from "../../cluster-tests/rig/launch.mjs";
 import { FAR, NEAR, startWire } from "../../cluster-tests/rig/wire.mjs";
 
 const { side, count, before } = readSettings();
-const REDIS_PORT = 35000;
+const REDIS_PORT = 25000;
 /** A fleet above this size keeps copies only on three voters and two spares. */
 const [SMALL_FLEET, REPLICAS] = [10, 5];
 /** Light nodes have chosen their gateways after this time. */

@@ -7,7 +7,8 @@ import { FAR, NEAR } from "../../../../rig/wire.mjs";
 import { startGame } from "../../processes.mjs";
 
 const VOTERS = 3;
-const REDIS_PORT = 35_000;
+/** The ports are below those that the kernel gives to outgoing connections. */
+const REDIS_PORT = 25_000;
 const portOf = (index) => REDIS_PORT + 10 + index;
 
 export class Fleet {
@@ -67,11 +68,19 @@ export class Fleet {
     await this.askAll("clear");
   }
 
+  /** Notes which process leads, and the gateway of each light node. */
+  async noteRoles() {
+    const all = this.isRedis ? [] : await this.askAll("status");
+    for (const [index, { node, raft }] of all.entries()) {
+      const gateway = node.copy ? undefined : this.processes[all.findIndex((it) => it.node.id === node.gateway)];
+      Object.assign(this.processes[index], { isLeader: raft.role === "leader", gateway });
+    }
+  }
+
   /** Returns the processes that a round's fault hits. A cut spares the leader, as it spares Redis. */
-  async chooseVictims({ fault, pick }) {
+  chooseVictims({ fault, pick }) {
     if (fault !== "cut") return fault ? [pick(this.processes)] : [];
-    const roles = this.isRedis ? [] : (await this.askAll("status")).map(({ raft }) => raft?.role);
-    const followers = this.processes.filter(({ index }) => roles[index] !== "leader");
+    const followers = this.processes.filter(({ isLeader }) => !isLeader);
     const first = pick(followers);
     return [first, pick(followers.filter((one) => one !== first))];
   }

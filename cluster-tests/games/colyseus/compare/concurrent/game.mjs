@@ -128,7 +128,6 @@ await serve(server, {
   /** Ends all rooms, and brings back this process' statistics, which Colyseus removes after a timeout. */
   async clear() {
     const rooms = [...games.values()].flatMap((game) => game.rooms);
-    for (const name of games.keys()) matchMaker.removeRoomType(name);
     games.clear();
     await Promise.allSettled(rooms.map(async (room) => room.disconnect()));
     await matchMaker.stats.persist(true);

@@ -37,8 +37,19 @@ export class Play {
     this.expect(holds || this.fleet.isRedis || this.game.filter === "own", promise, example);
   }
 
-  areConnected(one, other) {
-    return !(this.victims.includes(one) && this.victims.includes(other)) || one === other;
+  /**
+   * Draws two healthy processes that can call each other. The game's calls do not go around a cut, and those of a light
+   * node depend on its gateway. The known faults list both. Joins get no such exception.
+   */
+  drawCallers(except) {
+    const { fault } = this.round;
+    // A gateway whose event loop is blocked still passes messages on.
+    const routeOf = (one) => (one.gateway && fault !== "block" ? [one, one.gateway] : [one]);
+    const isBroken = (pair) =>
+      this.victims.length > 0 && this.victims.every((it) => pair.flatMap(routeOf).includes(it));
+    const candidates = this.healthy.filter((one) => one !== except);
+    const pairs = candidates.flatMap((one) => candidates.filter((it) => it !== one).map((other) => [one, other]));
+    return this.random.pick(pairs.filter((pair) => !isBroken(pair)));
   }
 
   /** Opens rooms in a process, and returns their ids. */

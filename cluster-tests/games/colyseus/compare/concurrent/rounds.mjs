@@ -57,7 +57,8 @@ async function playRound(fleet, seeds) {
   const round = drawRound(seeds[0], fleet.settings);
   await fleet.settle();
   fleet.wire.set(round.roundTripMs);
-  const victims = await fleet.chooseVictims(round);
+  await fleet.noteRoles();
+  const victims = fleet.chooseVictims(round);
   const plays = seeds.map((seed) => new Play(seed, fleet, round, victims));
   const scenes = plays.map(drawScene);
   const lobby = round.hasLobby && (await watchLobby(plays[0].healthy[0]));

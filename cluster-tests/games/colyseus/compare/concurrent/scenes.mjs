@@ -99,8 +99,7 @@ function hub(play, count) {
 /** Two processes call each other's rooms, which return results of any size. */
 function calls(play) {
   const { random } = play;
-  const one = random.pick(play.healthy);
-  const other = random.pick(play.healthy.filter((it) => it !== one && play.areConnected(one, it)));
+  const [one, other] = play.drawCallers();
   const lengths = [10, 10, 10, random.pick([10, 20_000, 40_000, 40_000, 200_000])];
   const draw = (from) =>
     random.several(10, 30, (at) => ({ id: `${from}:${at}`, length: random.pick(lengths), pauseMs: random.below(5) }));
@@ -123,8 +122,7 @@ function calls(play) {
 /** A room changes its listing without awaiting that, and replies. */
 function reopen(play) {
   const { random } = play;
-  const host = random.pick(play.healthy);
-  const caller = random.pick(play.healthy.filter((it) => play.areConnected(host, it)));
+  const [host, caller] = play.drawCallers();
   let roomId;
   return {
     prepare: async () => ([roomId] = await play.open(host, [{}])),
@@ -142,8 +140,7 @@ function recreated(play) {
   const { random, game } = play;
   const roomId = `hall-${game.name}`;
   const former = play.victims[0] ?? random.pick(play.healthy);
-  const others = play.healthy.filter((it) => it !== former);
-  const [caller, present] = [random.pick(others), random.pick(others)];
+  const [caller, present] = play.drawCallers(former);
   return {
     async prepare() {
       await play.open(former, [{ roomId }]);
