@@ -108,7 +108,7 @@ function startMatchmaking(presence, processId, modules) {
   if (!presence.calls.isActive) return;
   if (seating) driver.handle.seating = seating;
   if (isOurs || !hasDriver(presence.handle) || isOfLine15(presence)) return;
-  warnOfOwnSteps("joins", inUse ? "the game has wrapped its presence or its driver" : "a bundler or a loader has hidden the code of Colyseus");
+  warnOfOwnSteps("joins", inUse ? "the game has wrapped its presence or its driver" : "a bundler or a loader has hidden the code of Colyseus. Mark it as external, and under tsx write the game as ESM");
 }
 
 /** Calls the listeners of a topic. */

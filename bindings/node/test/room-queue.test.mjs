@@ -4,13 +4,13 @@ import { test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { RoomQueue } from "../lib/matchmaking/room-queue.cjs";
 
-const PATIENCE_MS = 200;
+const PATIENCE_MS = 60_000;
 
 /** Queues `count` joins. `make` gets the number of a creation, and returns the room's seats, or 0 for a private one. */
-async function crowd(count, make) {
+async function crowd(count, make, join = {}) {
   let [rooms, running, peak] = [0, 0, 0];
   const steps = {
-    seekOrLock: async () => ({ holdsLock: true }),
+    seek: async (_join, _refused, wantsLock) => ({ holdsLock: wantsLock }),
     admit: async () => {},
     onEmpty() {},
     async create() {
@@ -23,13 +23,13 @@ async function crowd(count, make) {
     },
   };
   const queue = new RoomQueue(steps, PATIENCE_MS);
-  await Promise.allSettled(Array.from({ length: count }, () => queue.add({ refused: [] })));
+  await Promise.allSettled(Array.from({ length: count }, () => queue.add({ refused: [], ...structuredClone(join) })));
   return { rooms, peak };
 }
 
 test("players share a room whatever the two creations before it have given", async () => {
   const fail = () => Promise.reject(new Error("no database"));
-  const slowly = (then) => () => sleep(PATIENCE_MS * 0.6).then(then);
+  const slowly = (then) => () => sleep(20).then(then);
   const odd = [fail, () => 0, () => 1, () => 2].flatMap((make) => [make, slowly(make)]);
   const pairs = odd.flatMap((first) => odd.map((second) => [first, second]));
   const results = await Promise.all(pairs.map((pair) => crowd(12, (at) => (pair[at] ?? (() => 100))())));
@@ -39,4 +39,16 @@ test("players share a room whatever the two creations before it have given", asy
 test("a crowd gets its rooms at once, and no more than it fills", async () => {
   assert.deepEqual(await crowd(40, () => 4), { rooms: 10, peak: 7 });
   assert.deepEqual(await crowd(40, () => 0), { rooms: 40, peak: 37 });
+});
+
+test("players who have waited for as long as the lock lasts take no more turns", async () => {
+  const wait = { since: -PATIENCE_MS, turns: 0 };
+  // The first room shows the size. Before it, the wait may have been an outage.
+  assert.deepEqual(await crowd(40, () => 4, { wait }), { rooms: 10, peak: 9 });
+  assert.deepEqual(await crowd(8, () => 8, { wait }), { rooms: 1, peak: 1 });
+});
+
+test("players whom a room has refused with one player get rooms of their own, whatever its size", async () => {
+  const { peak } = await crowd(20, () => 8, { wait: { since: 0, turns: 3 }, seatsOfRefusal: 1 });
+  assert.equal(peak, 20);
 });

@@ -78,7 +78,7 @@ const seemsLate = (data, clockOffsetMs = 0) =>
  *
  * @typedef {object} Joins
  * @property {(topic: string, message: any[]) => Step | undefined} stepOf in the calling process
- * @property {(topic: string, request: any, run: (details?: () => any) => void, refuse: () => void) => void} serve
+ * @property {(topic: string, request: any, run: (details?: () => any) => void, refuse: (details?: any) => void) => void} serve
  */
 /**
  * A call of this process. `text` is the call as JSON, and `route` is set while it awaits an answer from a link.
@@ -410,7 +410,7 @@ class Calls {
     /** @type {Incoming} */
     const incoming = { link, number, replyTopic: replyTopicOf(message), isRepeated: !link };
     traffic.incoming.set(number, incoming);
-    const refuse = () => this.#answer(incoming, {});
+    const refuse = (/** @type {unknown} */ details = undefined) => this.#answer(incoming, { details });
     const run = (/** @type {(() => any) | undefined} */ details) => {
       if (this.#presence.subscriptions.listenerCount(topic) === 0) return refuse();
       incoming.details = details;

@@ -5,17 +5,20 @@
 // queue take turns in the same way, because one room shows nothing about the next: it may fail, or be private, or have
 // a size that only its creator has asked for.
 //
-// Colyseus lets three creations take turns, and then gives each player who still waits a room of their own. From the
-// same point on, the queue creates rooms at once too, but only as many as its joins fill.
+// Colyseus lets a player wait for three turns, which end with its lock, and then gives each player a room of their own.
+// From the same point on, the queue creates rooms at once too, but only as many as its joins fill. Those need no lock.
 //
 // Invariant: a room is created only after a current read has found none.
 "use strict";
 
 const { AsyncResource } = require("node:async_hooks");
+const { performance } = require("node:perf_hooks");
 const { clearTimeout, setTimeout } = require("node:timers");
 
-/** How many creations must have ended and left joins waiting, before rooms are created at once. */
+/** A join stops taking turns after this many rooms and failed creations have given it no seat. */
 const TURNS = 3;
+/** Makes up for the error of a sum of fractions. */
+const ROUNDING = 1e-6;
 
 /** @typedef {import("./seating.cjs").Join} Join */
 /**
@@ -32,7 +35,7 @@ const TURNS = 3;
  */
 /**
  * @typedef {object} Steps
- * @property {(join: Join, refused: string[]) => Promise<Found>} seekOrLock
+ * @property {(join: Join, refused: string[], wantsLock: boolean) => Promise<Found>} seek
  * @property {(join: Join, found: Found) => Promise<{ row: any, fits: boolean }>} create releases the lock too
  * @property {() => Promise<void>} admit resolves when the fleet can take one more creation
  * @property {() => void} onEmpty
@@ -45,10 +48,10 @@ class RoomQueue {
   /** @type {Waiter[]} */
   #waiting = [];
   #isRunning = false;
-  /** How many creations have ended since the queue was last empty. */
-  #turns = 0;
-  /** The seats of the largest room that the joins could share. */
-  #largest = 1;
+  /** How many creations are under way. */
+  #creating = 0;
+  /** How many players the last room could take. @type {number | undefined} */
+  #seats;
   /** The last room whose seats have all been offered. Its listing may not show that yet. @type {string[]} */
   #filled = [];
 
@@ -61,6 +64,7 @@ class RoomQueue {
   /** @param {Join} join @returns {Promise<Offer>} */
   add(join) {
     return new Promise((resolve, reject) => {
+      join.wait ??= { since: performance.now(), turns: 0 };
       this.#waiting.push({ join, resolve, reject, context: new AsyncResource("quorate.join") });
       if (!this.#isRunning) this.#run();
     });
@@ -82,12 +86,35 @@ class RoomQueue {
   /** @param {Set<Waiter>} asking those that wait when the search begins */
   async #serve(asking) {
     const [{ join }] = this.#waiting;
-    const found = await this.steps.seekOrLock(join, [...join.refused, ...this.#filled.splice(0)]);
+    const filledRooms = this.#countFilledRooms();
+    const found = await this.steps.seek(join, [...join.refused, ...this.#filled.splice(0)], filledRooms === 0);
     if (found.isUnsupported) return this.#waiting.splice(0).forEach(({ resolve }) => resolve(found));
-    if (found.row) return this.#offer(found.row, seatsOf(found.row), found.isCurrent ? asking : undefined);
-    const count = this.#turns < TURNS ? 1 : Math.floor(this.#waiting.length / this.#largest);
-    const creators = this.#waiting.splice(0, Math.max(1, count));
-    await Promise.all(creators.map((waiter, at) => this.#start(waiter, { ...found, holdsLock: at === 0 })));
+    if (found.row) {
+      this.#endTurn(seatsOf(found.row));
+      return this.#offer(found.row, seatsOf(found.row), found.isCurrent ? asking : undefined);
+    }
+    const creators = this.#waiting.splice(0, Math.max(filledRooms === 0 ? 1 : 0, this.#countFilledRooms()));
+    const holdsLock = (/** @type {number} */ at) => at === 0 && filledRooms === 0;
+    await Promise.all(creators.map((waiter, at) => this.#start(waiter, { ...found, holdsLock: holdsLock(at) })));
+  }
+
+  /** Returns how many further rooms the waiting joins would fill, or 0 while they take turns. */
+  #countFilledRooms() {
+    const overdue = performance.now() - this.patienceMs;
+    const seatsFor = (/** @type {Join} */ join) => join.seatsOfRefusal ?? this.#seats;
+    // Time alone ends no turns, because an outage or a slow first room says nothing about the rooms.
+    const hasHadTurns = (/** @type {Waiter} */ { join }) =>
+      join.wait && (join.wait.turns >= TURNS || (seatsFor(join) && join.wait.since <= overdue));
+    if (!this.#waiting.some(hasHadTurns)) return 0;
+    const needed = this.#waiting.reduce((rooms, { join }) => rooms + 1 / (seatsFor(join) ?? 1), 0);
+    const coming = this.#creating * (1 - 1 / (this.#seats ?? 1));
+    return Math.max(0, Math.floor(needed - coming + ROUNDING));
+  }
+
+  /** @param {number} [seats] how many players the turn's room could take, if there is one */
+  #endTurn(seats) {
+    this.#seats = seats ?? this.#seats;
+    for (const { join } of this.#waiting) if (join.wait) join.wait.turns++;
   }
 
   /** Creates a room, and waits for that only so long that one `onCreate` cannot hold up all players. @param {Waiter} creator @param {Found} found */
@@ -105,20 +132,22 @@ class RoomQueue {
 
   /** @param {Waiter} creator @param {Found} found */
   async #create({ join, resolve, reject, context }, found) {
+    this.#creating++;
     try {
       const { row, fits } = await context.runInAsyncScope(() => this.steps.create(join, found));
       resolve({ row, isCreator: true });
+      this.#endTurn(fits ? seatsOf(row) : 1);
       if (fits) this.#offer(row, seatsOf(row) - 1);
     } catch (error) {
       reject(error);
+      this.#endTurn();
     }
-    this.#turns++;
+    this.#creating--;
   }
 
   /** @param {any} row @param {number} seats @param {Set<Waiter>} [current] those for whom the row is current */
   #offer(row, seats, current) {
     const roomId = String(row.roomId);
-    this.#largest = Math.max(this.#largest, seatsOf(row));
     const takers = this.#take(seats, ({ join }) => !join.refused.includes(roomId));
     for (const waiter of takers) waiter.resolve({ row, isCurrent: current?.has(waiter) });
     if (takers.length === seats && this.#waiting.length > 0) this.#filled.push(roomId);

@@ -90,6 +90,8 @@ const TAKES_PLAYERS = { locked: false, private: false };
  * @property {Record<string, any>} conditions
  * @property {import("./search.cjs").Search} search
  * @property {string[]} refused the ids of the rooms that have no seat for it
+ * @property {number} [seatsOfRefusal] how many players the last of those had. A game may lock a room before it is full.
+ * @property {{ since: number, turns: number }} [wait] how long it has waited for a new room
  * @property {boolean} [needsCurrent] whether it has met a room whose process could not check the seat
  */
 /** The row that Colyseus holds for a join. @typedef {Offer & { join: Join, at: number, words?: unknown[] }} Seat */
@@ -206,6 +208,7 @@ class Seating {
         await this.#awaitCheck();
         if (this.#hasSeat(roomId, conditions, offer.isRemembered))
           return { row: (!this.driver.booted && this.#copyOfListing(roomId)) || offer.row };
+        join.seatsOfRefusal = this.#playersIn(roomId);
       } else {
         this.#prefersCurrent = !this.calls.checksSeats(processId);
         if (!this.#prefersCurrent && !join.needsCurrent) return offer;
@@ -263,6 +266,11 @@ class Seating {
     return stored === listing || (stored !== null && this.#fits(stored, conditions));
   }
 
+  /** Returns the number of players in a room of this process, if it has any. @param {unknown} roomId */
+  #playersIn(roomId) {
+    return this.internals.listingOf(roomId)?.clients || undefined;
+  }
+
   /** @param {unknown} roomId */
   #copyOfListing(roomId) {
     return JSON.parse(this.writtenListing(roomId) ?? "null");
@@ -318,10 +326,10 @@ class Seating {
     if (queue) return queue;
     /** @type {import("./room-queue.cjs").Steps} */
     const steps = {
-      seekOrLock: async (first, refused) => {
-        const seeking = this.#seek(first, refused, this.#lockOf(first));
+      seek: async (first, refused, wantsLock) => {
+        const seeking = this.#seek(first, refused, wantsLock ? this.#lockOf(first) : undefined);
         // Another process may hold the lock for as long as its `onCreate` takes.
-        const found = await this.driver.handle.shared.admission.track(seeking, true);
+        const found = await this.driver.handle.shared.admission.track(seeking, wantsLock);
         if (found.row && found.holdsLock) this.#release(first, undefined, found.row.roomId);
         return found;
       },
@@ -499,6 +507,7 @@ class Seating {
         this.#largeRooms.delete(join.search.words[0]);
         if (isUnsent) join.needsCurrent = true;
         else join.refused.push(String(row.roomId));
+        join.seatsOfRefusal = details?.players >= 1 ? details.players : undefined;
         return successWith(this.#reserveElsewhere(row, join, message));
       },
     };
@@ -527,7 +536,7 @@ class Seating {
    * @param {string} topic
    * @param {any} request what a join has added to the call
    * @param {(details?: () => any) => void} run `details` is asked for what to send with the reply
-   * @param {() => void} refuse
+   * @param {(details?: any) => void} refuse
    */
   serve(topic, request, run, refuse) {
     const { conditions, lock, isRemembered, wantsListing } = request ?? {};
@@ -535,7 +544,7 @@ class Seating {
     const roomId = topic.slice(1);
     if (!conditions) return this.newRooms.whenFinished(roomId, run);
     this.#prepareCheck(roomId, conditions, (left) => {
-      if (!this.#hasSeat(roomId, left, isRemembered)) return refuse();
+      if (!this.#hasSeat(roomId, left, isRemembered)) return refuse({ players: this.#playersIn(roomId) });
       const copy = wantsListing ? this.#copyOfListing(roomId) : undefined;
       run(() => copy);
     });
