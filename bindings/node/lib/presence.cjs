@@ -164,6 +164,7 @@ class ClusterPresence extends Leaderboard {
   }
 
   async unsubscribe(topic, callback) {
+    this.calls.collectAnswer(topic);
     this.handle.shared.admission.end(topic, false);
     const isOfRoom = this.calls.isActive && String(topic).startsWith("$") && this.subscriptions.listeners(topic).some(isCallListener);
     for (const listeners of [this.subscriptions, this.suspended]) {

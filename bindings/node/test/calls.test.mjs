@@ -189,6 +189,19 @@ test("calls between processes", COLYSEUS, async (t) => {
     );
   });
 
+  await t.test("a reservation that was answered while its caller was blocked is not given up", async () => {
+    await awaitLink();
+    const roomId = await create(host);
+    const reserve = async ({ matchMaker }, roomId) => {
+      const reserved = matchMaker.reserveSeatFor(await matchMaker.getRoomById(roomId), {});
+      await new Promise(setImmediate);
+      // This outlasts Colyseus' timeout, whose timer then runs before any input.
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_500);
+      return (await reserved).roomId;
+    };
+    assert.equal(await caller.run(reserve, roomId), roomId);
+  });
+
   await t.test("a reservation from a process whose clock is behind takes its seat", async () => {
     const roomId = await create(host);
     await awaitLink();

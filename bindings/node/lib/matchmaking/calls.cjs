@@ -87,6 +87,7 @@ const seemsLate = (data, clockOffsetMs = 0) =>
  * @property {string} replyTopic the topic on which Colyseus listens
  * @property {string} [stamp] what is appended to the request id, and so to the reply's topic
  * @property {boolean} [isSubscribed]
+ * @property {boolean} [isEnding] whether Colyseus is giving it up
  * @property {Step} [step]
  * @property {{ link: Link, number: number, topic: string, message: string, text: string }} [route]
  */
@@ -189,6 +190,19 @@ class Calls {
     if (!this.#links || !isReplyListener(topic, callback)) return false;
     this.#outgoing.set(topic, { replyTopic: topic });
     return true;
+  }
+
+  /**
+   * Passes on the answer to a call that Colyseus is giving up, if that has arrived. After a long turn of the event loop,
+   * timers run before any input, so the seat would be held for nobody. Colyseus rejects only after it has unsubscribed.
+   *
+   * @param {string} topic
+   */
+  collectAnswer(topic) {
+    const call = this.#outgoing.get(topic);
+    if (!call?.route?.link.isOpen) return;
+    call.isEnding = true;
+    call.route.link.read();
   }
 
   /** Ends the wait for a reply. Returns true if the node has no subscription to end. @param {string} topic */
@@ -314,6 +328,7 @@ class Calls {
     const reply = step ? step.settle(answer) : answer.reply;
     if (Array.isArray(reply)) {
       if (route?.topic.startsWith("p:") && reply[1]) this.noteOwner(reply[1]);
+      if (call.isEnding) return this.#deliver(call.replyTopic, reply);
       // Colyseus starts its timeout after it has published, and ends it when the reply comes.
       return void Promise.resolve().then(() => this.#deliver(call.replyTopic, reply));
     }
