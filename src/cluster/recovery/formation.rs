@@ -412,13 +412,7 @@ async fn gather_promises(
         let peer = shared.replica.links.peer(other.node, &other.placement);
         let settings = Box::new(*shared.replica.state.settings.borrow());
         let call = Call::Bootstrap { initiator, formation, settings };
-        let mut answer =
-            shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
-        // The peer's version may be known only after the first call. Fall back for release 0.2.0.
-        if !shared.replica.links.supports_levels(&peer) {
-            let call = Call::Promise { initiator, formation };
-            answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
-        }
+        let answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
         // An unreachable node must not block the bootstrap, unless it is needed.
         answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
     };

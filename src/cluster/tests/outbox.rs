@@ -25,14 +25,14 @@ const NEEDED: usize = 1;
 const SPARE: usize = 2;
 
 impl Fixture {
-    async fn new(can_commit: bool) -> Self {
+    async fn new() -> Self {
         let mut nodes = group(&MemoryNetwork::new(1)).await;
         nodes.sort_by_key(|node| !leads(&node));
         let shared = &nodes[LEADER].consensus.shared;
         let [needed, spare] = [NEEDED, SPARE].map(|index| {
             let links = Arc::clone(&shared.replica.links);
             let state = Arc::clone(&shared.replica.state);
-            Outbox::new(links, state, nodes[index].candidate.node, can_commit)
+            Outbox::new(links, state, nodes[index].candidate.node)
         });
         let sessions = [LEADER, NEEDED, SPARE].map(|i| nodes[i].consensus.session().unwrap());
         let vote = shared.replica.log.vote().unwrap();
@@ -80,7 +80,7 @@ fn indexes(request: Option<AppendEntriesRequest<Types>>) -> Vec<u64> {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_entries_is_batched_only_for_the_spare_follower() {
-    let mut fixture = Fixture::new(true).await;
+    let mut fixture = Fixture::new().await;
     for index in 1001..=1003 {
         assert!(fixture.put(index, LEADER, 1).is_empty());
         let request = fixture.request(index, LEADER, 1);
@@ -91,21 +91,21 @@ async fn a_burst_of_entries_is_batched_only_for_the_spare_follower() {
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_after_a_pause_is_sent_immediately() {
-    let mut fixture = Fixture::new(true).await;
+    let mut fixture = Fixture::new().await;
     tokio::time::advance(Duration::from_millis(2)).await;
     assert_eq!(fixture.put(1001, LEADER, 1), [1001]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_from_the_spare_follower_flushes_its_batch() {
-    let mut fixture = Fixture::new(true).await;
+    let mut fixture = Fixture::new().await;
     assert!(fixture.put(1001, NEEDED, 1).is_empty());
     assert_eq!(fixture.put(1002, SPARE, 1), [1001, 1002]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_is_bounded_and_a_large_entry_is_sent_alone() {
-    let mut fixture = Fixture::new(true).await;
+    let mut fixture = Fixture::new().await;
     assert!(fixture.put(1001, LEADER, 40_000).is_empty());
     assert_eq!(fixture.put(1002, LEADER, 40_000), [1001, 1002]);
     assert!(fixture.put(1003, LEADER, 1).is_empty());
@@ -114,15 +114,11 @@ async fn a_batch_is_bounded_and_a_large_entry_is_sent_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_commits_early_if_it_can_and_if_that_delays_no_read_of_the_leader() {
-    for (can_commit, origin, has_reads, commits) in [
-        (true, NEEDED, true, true),
-        (true, LEADER, true, false),
-        (true, LEADER, false, true),
-        (true, SPARE, true, true),
-        (false, NEEDED, false, false),
-    ] {
-        let mut fixture = Fixture::new(can_commit).await;
+async fn a_follower_commits_early_if_that_delays_no_read_of_the_leader() {
+    for (origin, has_reads, commits) in
+        [(NEEDED, true, true), (LEADER, true, false), (LEADER, false, true), (SPARE, true, true)]
+    {
+        let mut fixture = Fixture::new().await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         if has_reads {
             let requests = &fixture.nodes[LEADER].consensus.shared.requests;

@@ -241,25 +241,14 @@ async fn handle_connection(
     let limit = shared.stretched(shared.config.handshake_timeout);
     let admitted = tokio::time::timeout(limit, admitted).await;
     drop(slot);
-    let Ok(Some((registration, mut stream, remote, version))) = admitted else { return };
+    let Ok(Some((registration, mut stream, remote))) = admitted else { return };
     let InboundLink { connection, health, .. } = &registration.link;
     let roles = stream.track_roles(&shared, remote.id, connection, health, Dialler::Peer);
     tokio::select! {
         biased;
-        () = roles, if version >= hello::CAPABILITIES_SINCE => {}
+        () = roles => {}
         () = serve(&shared, &registration.link, &remote, &inbox) => {}
-        // Newer peers check the capabilities themselves.
-        Some(reason) = wait_until_outdated(&shared, &remote), if version < hello::CAPABILITIES_SINCE => {
-            connection.close(REFUSED, close::truncate(&reason));
-        }
     }
-}
-
-/// Waits until the feature level is too high for a 0.2.0 peer, and returns the refusal reason.
-async fn wait_until_outdated(shared: &Shared, remote: &Remote) -> Option<String> {
-    let mut caps = shared.capabilities.subscribe();
-    let caps = caps.wait_for(|caps| hello::outdated(&remote.name, caps).is_some()).await.ok()?;
-    hello::outdated(&remote.name, &caps)
 }
 
 /// Performs the TLS handshake and the hello. On failure, logs the reason and returns `None`.
@@ -267,7 +256,7 @@ async fn admit(
     shared: &Shared,
     incoming: quinn::Incoming,
     address: SocketAddr,
-) -> Option<(Registration, HelloStream, Remote, u16)> {
+) -> Option<(Registration, HelloStream, Remote)> {
     let connection = match incoming.accept() {
         Ok(connecting) => connecting.await,
         Err(error) => Err(error),
@@ -304,7 +293,7 @@ async fn receive_hello(
     shared: &Shared,
     connection: &quinn::Connection,
     address: SocketAddr,
-) -> Result<Option<(Registration, HelloStream, Remote, u16)>, Error> {
+) -> Result<Option<(Registration, HelloStream, Remote)>, Error> {
     let refused = |reason| Error::Refused { address, reason };
     let halves = connection.accept_bi().await.map_err(|e| close::connection_error(&e, address))?;
     let datagrams = DatagramSender::new(connection);
@@ -312,7 +301,7 @@ async fn receive_hello(
     let mut stream = HelloStream::new(halves, address);
     let hello = stream.receive("hello").await?;
     let caps = shared.capabilities.borrow().clone();
-    let (remote, version) = hello::validate(&shared.identity, &caps, &hello).map_err(refused)?;
+    let (remote, version) = hello::validate(&shared.identity, &hello).map_err(refused)?;
     if remote.id == shared.identity.node {
         connection.close(close::SELF_DIAL, b"both ends are the same node");
         return Ok(None);
@@ -321,7 +310,7 @@ async fn receive_hello(
     stream
         .send(shared, hello::welcome(&shared.identity, &caps, shared.advertised, version))
         .await?;
-    Ok(Some((registration, stream, remote, version)))
+    Ok(Some((registration, stream, remote)))
 }
 
 /// Dispatches a connection's streams and datagrams until it closes.

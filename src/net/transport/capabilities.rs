@@ -4,8 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Feature level and release assumed for a peer whose protocol predates capabilities.
-const LEGACY_PEER: (u16, &str) = (2, "0.2.0");
+/// The feature level at which every log begins. It keeps no settings in the log.
+const FIRST_LEVEL: u16 = 2;
 
 /// The versions and settings that a node announces on each link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,25 +16,30 @@ pub struct Capabilities {
     pub supported: u16,
     /// The feature level of the node's state.
     pub level: u16,
-    /// The cluster's initial settings, in the form that release 0.2.0 compares.
+    /// The cluster's initial settings, as pairs of key and value.
     pub settings: Vec<(String, String)>,
     /// `false` while the node is in no cluster and can still adopt a cluster's settings.
     pub is_settled: bool,
-    /// The address of the node's store, if it has one and tells it. It follows the other fields.
+    /// The address of the node's store, if it has one. It follows the other fields.
     #[serde(skip)]
     pub store: Option<String>,
 }
 
 impl Capabilities {
-    /// Returns the capabilities of a node with only fixed settings, as in release 0.2.0.
-    pub fn fixed(settings: Vec<(String, String)>) -> Self {
-        let (level, release) = LEGACY_PEER;
-        let release = release.to_owned();
-        Self { release, supported: level, level, settings, is_settled: true, store: None }
+    /// Returns the capabilities of a transport that has not been given any.
+    pub fn initial(settings: Vec<(String, String)>) -> Self {
+        Self {
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            supported: FIRST_LEVEL,
+            level: FIRST_LEVEL,
+            settings,
+            is_settled: true,
+            store: None,
+        }
     }
 
     /// Returns a refusal reason if this node, called `name`, does not support `other`'s level.
-    pub(super) fn too_old(&self, name: &str, other: &Self) -> Option<String> {
+    fn too_old(&self, name: &str, other: &Self) -> Option<String> {
         (self.supported < other.level).then(|| {
             format!(
                 "node {name} is too old: it runs quorate {} and supports feature level {}, but the cluster is at level {} and runs quorate {}; upgrade that node",
@@ -62,7 +67,7 @@ impl Capabilities {
         let (other_name, other) = dialled;
         // At higher levels the settings are replicated through the log.
         let must_be_equal =
-            local.is_settled && other.is_settled && local.level.min(other.level) <= LEGACY_PEER.0;
+            local.is_settled && other.is_settled && local.level.min(other.level) <= FIRST_LEVEL;
         local
             .store_conflict(other)
             .or_else(|| local.too_old(local_name, other))
@@ -72,10 +77,7 @@ impl Capabilities {
 }
 
 /// Names the first setting that differs, with both values.
-pub(super) fn difference(
-    dialling: &[(String, String)],
-    dialled: &[(String, String)],
-) -> Option<String> {
+fn difference(dialling: &[(String, String)], dialled: &[(String, String)]) -> Option<String> {
     let value = |settings: &[(String, String)], key: &str| {
         let entry = settings.iter().find(|(k, _)| k == key);
         entry.map_or_else(|| "nothing".to_owned(), |(_, v)| format!("'{v}'"))
@@ -126,6 +128,8 @@ mod tests {
         let one = caps(2, 3, "2s");
         let other = caps(2, 3, "3s");
         assert!(conflict(&one, &other).contains("'session_timeout' is '2s'"));
+        let lacking = Capabilities { settings: Vec::new(), ..other.clone() };
+        assert!(conflict(&lacking, &one).contains("'session_timeout' is nothing"));
         assert_eq!(conflict(&Capabilities { is_settled: false, ..one }, &other), "");
         assert_eq!(conflict(&caps(3, 3, "2s"), &caps(3, 3, "3s")), "");
     }

@@ -228,9 +228,7 @@ async fn dial(
     }
     let Some(link) = dialled.filter(|link| link.is_up()) else { return };
     shared.liveness.link_up.notify_waiters();
-    if link.version >= hello::CAPABILITIES_SINCE {
-        maintain(&shared, &link).await;
-    }
+    maintain(&shared, &link).await;
 }
 
 /// Receives datagrams, and the peer's changes of role (`mesh.rs`), until the link closes.
@@ -298,13 +296,12 @@ async fn connect(
     let finish = async {
         let connection = connecting.await.map_err(|e| close::dial_error(&e, address))?;
         match exchange_hello(shared, &connection, peer).await {
-            Ok((hello, remote, version, capabilities)) => Ok(Arc::new(Link {
+            Ok((hello, remote, capabilities)) => Ok(Arc::new(Link {
                 datagrams: DatagramSender::new(&connection),
                 connection,
                 health: Arc::default(),
                 hello: Mutex::new(Some(hello)),
                 remote,
-                version,
                 capabilities,
             })),
             Err(DialError { error, .. }) if close::is_self_dial(&connection) => {
@@ -327,7 +324,7 @@ async fn exchange_hello(
     shared: &Shared,
     connection: &quinn::Connection,
     peer: &Peer,
-) -> Result<(HelloStream, Remote, u16, Capabilities), DialError> {
+) -> Result<(HelloStream, Remote, Capabilities), DialError> {
     let Peer { id: expected, address } = *peer;
     let halves = connection.open_bi().await.map_err(|e| close::connection_error(&e, address))?;
     let mut stream = HelloStream::new(halves, address);
@@ -335,13 +332,13 @@ async fn exchange_hello(
     stream.send(shared, hello::hello(&shared.identity, &sent, shared.advertised, expected)).await?;
     let reply = stream.receive("hello answer").await?;
     let refused = |reason| Error::Refused { address, reason };
-    let (remote, version, caps) = hello::parse_welcome(&reply, &sent, expected).map_err(refused)?;
+    let (remote, caps) = hello::parse_welcome(&reply, expected).map_err(refused)?;
     // Read the capabilities again: they may have changed during the exchange.
     let current = shared.capabilities.borrow().clone();
     let kind =
         current.store_conflict(&caps).map_or(DialErrorKind::Other, |_| DialErrorKind::OtherStore);
     match Capabilities::conflict((&shared.identity.name, &current), (&remote.name, &caps)) {
         Some(reason) => Err(DialError { error: refused(reason), kind }),
-        None => Ok((stream, remote, version, caps)),
+        None => Ok((stream, remote, caps)),
     }
 }

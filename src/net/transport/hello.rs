@@ -1,12 +1,11 @@
 //! The hello exchange that opens a connection and identifies the node, cluster and settings.
 //!
 //! ```text
-//! hello: min version u16 | max version u16 | Hello     reply: Welcome | Capabilities (since v4) | store (since v6)
+//! hello: min version u16 | max version u16 | Hello     reply: Welcome | Capabilities | store
 //! ```
 //!
 //! A refused hello gets no reply: the connection is closed with the reason. The dialling node
-//! checks the capabilities, because the hello must stay readable for release 0.2.0. Only one side
-//! makes each decision, so the two cannot disagree.
+//! checks the capabilities. Only one side makes each decision, so the two cannot disagree.
 
 use std::net::SocketAddr;
 
@@ -15,17 +14,16 @@ use quorate_base::codec;
 use quorate_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::capabilities::{Capabilities, difference};
+use super::capabilities::Capabilities;
 use super::{Identity, Remote};
 
 /// Oldest and newest supported protocol version. The feature level governs log contents.
-const VERSIONS: (u16, u16) = (2, 6);
-/// The first protocol version that exchanges [`Capabilities`].
-pub const CAPABILITIES_SINCE: u16 = 4;
-/// The first protocol version in which messages and byte streams resume after a broken stream.
-pub(crate) const RESUMPTION_SINCE: u16 = 5;
-/// The first protocol version in which a node names its store, and a refused byte stream its cause.
-pub(crate) const STORE_SINCE: u16 = 6;
+const VERSIONS: (u16, u16) = (6, 6);
+/// The oldest version that a hello offers. A node that is too old then replies, and can be refused
+/// with [`UPGRADE_ADVICE`]. Its own refusal would only name the two ranges.
+const OFFERED_MIN: u16 = 2;
+const UPGRADE_ADVICE: &str =
+    "runs a release before quorate 0.8.0; upgrade all nodes to 0.8.0 first";
 /// Maximum size of a hello or its reply, in bytes.
 pub(super) const SIZE_MAX: usize = 64 * 1024;
 
@@ -35,6 +33,7 @@ struct Hello {
     node: NodeId,
     name: String,
     advertise: SocketAddr,
+    /// Not read, but 0.8.0 expects the field.
     settings: Vec<(String, String)>,
     /// The node that the dialler expects at this address.
     expected: Option<NodeId>,
@@ -55,7 +54,7 @@ pub(super) fn hello(
     expected: Option<NodeId>,
 ) -> Bytes {
     let mut bytes = BytesMut::new();
-    bytes.put_u16(VERSIONS.0);
+    bytes.put_u16(OFFERED_MIN);
     bytes.put_u16(VERSIONS.1);
     let hello = Hello {
         cluster: local.cluster.to_string(),
@@ -76,16 +75,15 @@ fn common_version(theirs: (u16, u16), ours: (u16, u16)) -> Option<u16> {
 
 /// Validates a peer's hello and returns the peer and the negotiated version. The error is a refusal
 /// reason worded to make sense on both sides.
-pub(super) fn validate(
-    local: &Identity,
-    caps: &Capabilities,
-    hello: &[u8],
-) -> Result<(Remote, u16), String> {
+pub(super) fn validate(local: &Identity, hello: &[u8]) -> Result<(Remote, u16), String> {
     let Some((versions, rest)) = hello.split_first_chunk::<4>() else {
         return Err("malformed hello".into());
     };
     let [a, b, c, d] = *versions;
     let theirs = (u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]));
+    if theirs.1 < VERSIONS.0 {
+        return Err(format!("the dialling node {UPGRADE_ADVICE}"));
+    }
     let Some(version) = common_version(theirs, VERSIONS) else {
         return Err(format!(
             "the dialling node speaks protocol versions {} to {}, the dialled node {} ({}) versions {} to {}",
@@ -99,12 +97,6 @@ pub(super) fn validate(
             hello.cluster, local.cluster
         ));
     }
-    if version < CAPABILITIES_SINCE
-        && let Some(reason) =
-            outdated(&hello.name, caps).or_else(|| difference(&hello.settings, &caps.settings))
-    {
-        return Err(reason);
-    }
     if let Some(expected) =
         hello.expected.filter(|id| *id != local.node && hello.node != local.node)
     {
@@ -116,11 +108,6 @@ pub(super) fn validate(
     Ok((Remote { id: hello.node, name: hello.name, address: hello.advertise }, version))
 }
 
-/// Returns a refusal reason if a peer that predates capabilities is too old for this cluster.
-pub(super) fn outdated(name: &str, local: &Capabilities) -> Option<String> {
-    Capabilities::fixed(Vec::new()).too_old(name, local)
-}
-
 /// Encodes the reply to an accepted hello.
 pub(super) fn welcome(
     local: &Identity,
@@ -129,139 +116,106 @@ pub(super) fn welcome(
     version: u16,
 ) -> Bytes {
     let welcome = Welcome { version, node: local.node, name: local.name.clone(), advertise };
-    if version < CAPABILITIES_SINCE {
-        codec::encode(&welcome)
-    } else if version < STORE_SINCE {
-        codec::encode(&(welcome, caps))
-    } else {
-        codec::encode(&(welcome, caps, &caps.store))
-    }
+    codec::encode(&(welcome, caps, &caps.store))
 }
 
-/// Parses the reply to a hello that carried the settings of `sent`. Returns the peer, the
-/// negotiated version and the peer's capabilities, or a reason to refuse the peer.
+/// Parses the reply to a hello. Returns the peer and its capabilities, or a reason to refuse it.
 pub(super) fn parse_welcome(
     reply: &[u8],
-    sent: &Capabilities,
     expected: Option<NodeId>,
-) -> Result<(Remote, u16, Capabilities), String> {
+) -> Result<(Remote, Capabilities), String> {
     let malformed = |error| format!("malformed answer to the hello: {error}");
     let (welcome, _) = codec::decode_prefix::<Welcome>(reply).map_err(malformed)?;
-    if !(VERSIONS.0..=VERSIONS.1).contains(&welcome.version) {
+    if welcome.version < VERSIONS.0 {
+        return Err(format!("node {} {UPGRADE_ADVICE}", welcome.name));
+    }
+    if welcome.version > VERSIONS.1 {
         return Err(format!("the dialled node chose protocol version {}", welcome.version));
     }
     if let Some(expected) = expected.filter(|id| *id != welcome.node) {
         return Err(format!("node {expected} was expected, node {} is here", welcome.node));
     }
-    let caps = if welcome.version < CAPABILITIES_SINCE {
-        // An old peer accepts a hello only if the settings equal its own.
-        Capabilities::fixed(sent.settings.clone())
-    } else if welcome.version < STORE_SINCE {
-        codec::decode::<(Welcome, Capabilities)>(reply).map_err(malformed)?.1
-    } else {
-        let (_, caps, store) =
-            codec::decode::<(Welcome, Capabilities, _)>(reply).map_err(malformed)?;
-        Capabilities { store, ..caps }
-    };
+    let (_, caps, store) = codec::decode::<(Welcome, Capabilities, _)>(reply).map_err(malformed)?;
     let remote = Remote { id: welcome.node, name: welcome.name, address: welcome.advertise };
-    Ok((remote, welcome.version, caps))
+    Ok((remote, Capabilities { store, ..caps }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn identity(cluster: &str, node: u64, settings: &[(&str, &str)]) -> Identity {
+    fn identity(cluster: &str, node: u64) -> Identity {
         Identity {
             cluster: cluster.parse().unwrap(),
             node: NodeId::from_random(node),
             name: format!("n{node}"),
             advertise: None,
-            settings: settings.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
+            settings: Vec::new(),
         }
     }
 
-    fn capabilities(identity: &Identity) -> Capabilities {
-        Capabilities::fixed(identity.settings.clone())
-    }
-
-    fn hello(local: &Identity, advertise: SocketAddr, expected: Option<NodeId>) -> Bytes {
-        super::hello(local, &capabilities(local), advertise, expected)
-    }
-
-    /// The hello of release 0.2.0.
-    fn old_hello(local: &Identity, expected: Option<NodeId>) -> Vec<u8> {
-        [&[0, 2, 0, 3], &hello(local, address(), expected)[4..]].concat()
-    }
-
-    fn validate(local: &Identity, hello: &[u8]) -> Result<(Remote, u16), String> {
-        super::validate(local, &capabilities(local), hello)
-    }
-
-    fn welcome_round_trip(
-        local: &Identity,
-        version: u16,
-    ) -> Result<(Remote, u16, Capabilities), String> {
-        parse_welcome(
-            &welcome(local, &capabilities(local), address(), version),
-            &capabilities(local),
-            Some(local.node),
-        )
-    }
-
-    #[test]
-    fn old_release_is_refused_with_both_versions_after_level_rises() {
-        let local = identity("game", 1, &[]);
-        let theirs = old_hello(&identity("game", 2, &[]), None);
-        let mut caps =
-            Capabilities { release: "0.3.0".into(), supported: 3, ..capabilities(&local) };
-        assert_eq!(super::validate(&local, &caps, &theirs).unwrap().1, 3);
-        caps.level = 3;
-        let reason = super::validate(&local, &caps, &theirs).unwrap_err();
-        assert!(["n2", "0.2.0", "0.3.0"].iter().all(|word| reason.contains(word)), "{reason}");
+    fn capabilities() -> Capabilities {
+        Capabilities { store: Some("s3://game/".to_owned()), ..Capabilities::initial(Vec::new()) }
     }
 
     fn address() -> SocketAddr {
         "10.0.0.1:7400".parse().unwrap()
     }
 
-    #[track_caller]
-    fn check_refused(theirs: &Identity, expected: Option<NodeId>, words: &[&str]) {
-        let local = identity("game", 1, &[("session_timeout", "2s")]);
-        let reason = validate(&local, &old_hello(theirs, expected)).unwrap_err();
-        assert!(words.iter().all(|word| reason.contains(word)), "{reason}");
+    fn hello(local: &Identity, expected: Option<NodeId>) -> Bytes {
+        super::hello(local, &capabilities(), address(), expected)
+    }
+
+    fn hello_with_versions(local: &Identity, (min, max): (u16, u16)) -> Vec<u8> {
+        [&min.to_be_bytes()[..], &max.to_be_bytes(), &hello(local, None)[4..]].concat()
+    }
+
+    fn welcome_round_trip(
+        local: &Identity,
+        version: u16,
+    ) -> Result<(Remote, Capabilities), String> {
+        parse_welcome(&welcome(local, &capabilities(), address(), version), Some(local.node))
     }
 
     #[test]
     fn matching_peers_are_accepted() {
-        let local = identity("game", 1, &[("session_timeout", "2s")]);
-        let theirs = identity("game", 2, &[("session_timeout", "2s")]);
-        let (remote, version) =
-            validate(&local, &hello(&theirs, address(), Some(local.node))).unwrap();
+        let local = identity("game", 1);
+        let theirs = identity("game", 2);
+        let (remote, version) = validate(&local, &hello(&theirs, Some(local.node))).unwrap();
         assert_eq!(remote, Remote { id: theirs.node, name: "n2".into(), address: address() });
-        let (remote, negotiated, _) = welcome_round_trip(&local, version).unwrap();
-        assert_eq!((remote.id, negotiated), (local.node, VERSIONS.1));
+        assert_eq!(version, VERSIONS.1);
+        let (remote, caps) = welcome_round_trip(&local, version).unwrap();
+        assert_eq!((remote.id, caps), (local.node, capabilities()));
     }
 
     #[test]
-    fn only_a_peer_that_reads_the_store_is_told_it() {
-        let local = identity("game", 1, &[]);
-        let caps = Capabilities { store: Some("s3://game/".to_owned()), ..capabilities(&local) };
-        let told = |version| {
-            parse_welcome(&welcome(&local, &caps, address(), version), &caps, None).unwrap().2.store
-        };
-        assert_eq!([told(STORE_SINCE - 1), told(STORE_SINCE)], [None, caps.store.clone()]);
+    fn a_node_older_than_0_8_is_told_the_way_whichever_side_dials() {
+        let local = identity("game", 1);
+        let old = identity("game", 2);
+        let offer = hello(&local, None);
+        let offered = (u16::from_be_bytes([offer[0], offer[1]]), VERSIONS.1);
+        for newest in 2..=5 {
+            let reason = validate(&local, &hello_with_versions(&old, (2, newest))).unwrap_err();
+            assert!(reason.contains("upgrade all nodes to 0.8.0 first"), "{reason}");
+
+            let version = common_version(offered, (2, newest)).expect("the old node replies");
+            let name = old.name.clone();
+            let reply = Welcome { version, node: old.node, name, advertise: address() };
+            let reason = parse_welcome(&codec::encode(&reply), None).unwrap_err();
+            assert!(reason.starts_with("node n2 "), "{reason}");
+            assert!(reason.contains("upgrade all nodes to 0.8.0 first"), "{reason}");
+        }
+        assert_eq!(validate(&local, &hello_with_versions(&old, (2, 6))).unwrap().1, 6);
     }
 
     #[test]
     fn refusals_name_what_differs() {
-        let setting = [("session_timeout", "2s")];
-        let other = NodeId::from_random(9);
-        check_refused(&identity("chess", 2, &setting), None, &["'chess'", "'game'"]);
-        check_refused(&identity("game", 2, &setting), Some(other), &["0000000000009"]);
-        let setting = [("session_timeout", "3s")];
-        check_refused(&identity("game", 2, &setting), None, &["session_timeout", "'3s'", "'2s'"]);
-        check_refused(&identity("game", 2, &[]), None, &["session_timeout", "nothing", "'2s'"]);
+        let local = identity("game", 1);
+        let reason = validate(&local, &hello(&identity("chess", 2), None)).unwrap_err();
+        assert!(reason.contains("'chess'") && reason.contains("'game'"), "{reason}");
+        let other = Some(NodeId::from_random(9));
+        let reason = validate(&local, &hello(&identity("game", 2), other)).unwrap_err();
+        assert!(reason.contains("0000000000009"), "{reason}");
     }
 
     #[test]
@@ -274,9 +228,8 @@ mod tests {
         // A nonsensical range overlaps no other range.
         assert_eq!(common_version((3, 1), (1, 3)), None);
         // A newer node is accepted if it still supports this node's version.
-        let local = identity("game", 1, &[]);
-        let mut theirs = hello(&identity("game", 2, &[]), address(), None).to_vec();
-        theirs[2..4].copy_from_slice(&(VERSIONS.1 + 4).to_be_bytes());
+        let local = identity("game", 1);
+        let theirs = hello_with_versions(&identity("game", 2), (VERSIONS.1, VERSIONS.1 + 4));
         let (_, version) = validate(&local, &theirs).unwrap();
         assert_eq!(version, VERSIONS.1);
         assert!(welcome_round_trip(&local, VERSIONS.1 + 1).is_err());
@@ -284,10 +237,10 @@ mod tests {
 
     #[test]
     fn another_version_range_is_refused_before_the_rest_is_read() {
-        let local = identity("game", 1, &[]);
+        let local = identity("game", 1);
         let reason = validate(&local, &[0, 7, 0, 9, 0xff, 0xff]).unwrap_err();
-        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 6"), "{reason}");
+        assert!(reason.contains("versions 7 to 9") && reason.contains("6 to 6"), "{reason}");
         assert!(validate(&local, &[0, 1]).is_err());
-        assert!(validate(&local, &[0, 2, 0, 2, 9, 9]).is_err());
+        assert!(validate(&local, &[0, 6, 0, 6, 9, 9]).is_err());
     }
 }

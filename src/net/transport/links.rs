@@ -37,8 +37,6 @@ pub(super) struct Link {
     /// The connection's first stream, until the dialling task takes it to exchange changes of role.
     pub(super) hello: Mutex<Option<HelloStream>>,
     pub(super) remote: Remote,
-    /// The negotiated protocol version.
-    pub(super) version: u16,
     /// The peer's capabilities at the time of the hello.
     pub(super) capabilities: Capabilities,
     pub(super) datagrams: Arc<DatagramSender>,

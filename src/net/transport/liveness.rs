@@ -25,9 +25,7 @@
 //! Two nodes have a connection in each direction. While a node hears its peer on the incoming one,
 //! it probes eight times less often. If only one direction is cut, the peer misses its answers and
 //! says so in its probes, and this node resumes its own at once. If only this node's own connection
-//! fails while it is idle, that takes up to 5 s to notice. A peer of release 0.7.0 does not report
-//! missing answers, so it is always probed at the full rate. Links to 0.2.0 peers rely on QUIC's
-//! idle timeout instead of probes.
+//! fails while it is idle, that takes up to 5 s to notice.
 //!
 //! This applies to the *mesh*, the lasting links between replicas. The connections of light nodes
 //! are opened *on demand* (`mesh.rs`) and take no part in it. They are checked less often, and
@@ -173,7 +171,6 @@ impl Liveness {
         let Some((&PROBE_TAG, body)) = datagram.split_last() else { return false };
         let now = Instant::now();
         let mut state = self.state.lock();
-        // Release 0.3.0 sends no flags, and ignores them.
         let (ids, rest) = body.as_chunks::<8>();
         if let [flags] = rest {
             let State { peers, on_demand, .. } = &mut *state;
@@ -274,8 +271,7 @@ impl Liveness {
         state.peers.retain(|peer, monitors| {
             let is_probed = probed.contains(peer);
             let period = if is_probed { fast_period } else { slow_period };
-            let is_heard = monitors.iter().any(|it| it.reports_loss)
-                && monitors.iter().any(|it| it.hears_peer(round.now, period));
+            let is_heard = monitors.iter().any(|it| it.hears_peer(round.now, period));
             let mut period =
                 Some(if is_heard { slow_period.max(fast_period * HEARD_FACTOR) } else { period });
             let mut is_back = false;

@@ -8,7 +8,7 @@
 //! hello or welcome | role | role | …        role: one byte, 0 in the mesh, 1 outside
 //! ```
 //!
-//! A node is in the mesh until it says otherwise. Releases before 0.4.0 end the stream instead.
+//! A node is in the mesh until it says otherwise.
 //!
 //! Because the ends report their roles, a connection survives a promotion or a demotion. With the
 //! default settings, a connection on demand behaves as follows:
@@ -110,8 +110,7 @@ impl HelloStream {
     async fn report(&mut self, is_in_mesh: bool) {
         if std::mem::replace(&mut self.is_in_mesh, is_in_mesh) != is_in_mesh {
             let role = Bytes::from_static(if is_in_mesh { INSIDE } else { OUTSIDE });
-            // This fails if the peer runs an older release, which then just keeps probing this
-            // node.
+            // This fails only if the connection has ended.
             let _stopped = self.sender.send(role).await;
         }
     }

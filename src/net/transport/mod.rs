@@ -106,9 +106,6 @@ pub use self::error::Error;
 #[doc(hidden)]
 pub use self::error::{DialError, DialErrorKind};
 pub use self::frame::{FrameReceiver, FrameSender};
-#[doc(hidden)]
-pub use self::hello::CAPABILITIES_SINCE;
-pub(crate) use self::hello::{RESUMPTION_SINCE, STORE_SINCE};
 pub use self::link_faults::Link;
 #[doc(hidden)]
 pub use self::links::{LinkInfo, RoundTrips};
@@ -248,7 +245,7 @@ impl Transport {
             liveness: liveness::Liveness::new(identity.node, config.clone()),
             dial_slots: dial::DialSlots::new(&config),
             config,
-            capabilities: watch::Sender::new(Capabilities::fixed(identity.settings.clone())),
+            capabilities: watch::Sender::new(Capabilities::initial(identity.settings.clone())),
             in_mesh: watch::Sender::new(true),
             identity,
             port,
@@ -445,16 +442,10 @@ impl Transport {
         self.0.0.links.get(peer).map(|link| link.connection.min_rtt())
     }
 
-    /// Watches the mesh nodes connected in both directions. Never includes 0.2.0 nodes.
+    /// Watches the mesh nodes connected in both directions.
     #[doc(hidden)]
     pub fn linked(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.0.liveness.linked()
-    }
-
-    /// Returns the protocol version negotiated with `peer`, if a link is up.
-    #[doc(hidden)]
-    pub fn version(&self, peer: &Peer) -> Option<u16> {
-        self.0.0.links.get(peer).map(|link| link.version)
     }
 
     /// Sends `request` to `peer` and waits for the reply. Calls with the same peer and purpose
@@ -576,12 +567,6 @@ impl Shared {
         // suspended already.
         if link.health.is_suspended() {
             return Err(Error::Unreachable { address, reason: "it does not answer".to_owned() });
-        }
-        // A 0.2.0 node would treat the stream as malformed and close the whole link.
-        if header.purpose.class == Class::Tunnel && link.version < CAPABILITIES_SINCE {
-            let name = &link.remote.name;
-            let reason = format!("{name} runs release 0.2.0, and byte streams need 0.3.0");
-            return Err(Error::Refused { address, reason });
         }
         let open_timeout = self.config.handshake_timeout;
         let opened =

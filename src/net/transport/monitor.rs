@@ -39,9 +39,9 @@ pub(super) const PROBE_TAG: u8 = 0x80;
 const LOADED: u8 = 1;
 /// Probe flag: the sender has suspended the connection.
 const SUSPENDED: u8 = 2;
-/// Probe flag: the sender still waits for an answer. Release 0.7.0 ignores it.
+/// Probe flag: the sender still waits for an answer.
 const UNANSWERED: u8 = 4;
-/// Probe flag: the sender knows [`UNANSWERED`].
+/// Probe flag that is always set. Without it, 0.8.0 probes the sender at the full rate.
 const REPORTS_LOSS: u8 = 8;
 /// Interval between [`LOADED`] probes on a connection that is in use.
 const LOAD_REPORT_INTERVAL: Duration = Duration::from_secs(8);
@@ -89,8 +89,6 @@ pub(super) struct Monitor {
     unheard: Option<(Instant, Instant)>,
     /// When the peer last said that it gets no answers.
     unanswered_at: Option<Instant>,
-    /// Whether the peer would say so.
-    pub(super) reports_loss: bool,
     /// Whether this node leaves the probes to the peer.
     pub(super) is_listening: bool,
     /// When this node last sent a [`LOADED`] probe.
@@ -136,7 +134,6 @@ impl Monitor {
             resumed_at: None,
             unheard: None,
             unanswered_at: None,
-            reports_loss: false,
             is_listening: false,
             load_sent_at: None,
             load_received_at: None,
@@ -163,7 +160,6 @@ impl Monitor {
         if flags & LOADED != 0 {
             self.load_received_at = Some(now);
         }
-        self.reports_loss |= flags & REPORTS_LOSS != 0;
         if flags & (SUSPENDED | UNANSWERED) != 0 {
             self.unanswered_at = Some(now);
             // A probe of this node would have been lost too, so the peer's wait counts.

@@ -69,7 +69,7 @@ pub enum Class {
     Publish,
     /// Committed entries and snapshots for nodes outside the Raft group.
     Follow,
-    /// Application byte streams. Not supported by release 0.2.0.
+    /// Application byte streams.
     Tunnel,
 }
 

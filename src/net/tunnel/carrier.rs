@@ -82,7 +82,7 @@ struct Journal {
 impl Journal {
     /// Appends the frames that are to be sent now.
     fn take(&mut self, link: &Link, frames: &mut Vec<Bytes>) {
-        if link.can_resume && self.unreported_bytes >= CONFIRM_BYTES {
+        if self.unreported_bytes >= CONFIRM_BYTES {
             self.unreported_bytes = 0;
             frames.push(about_link(Message::Received(self.received)));
         }
@@ -90,10 +90,8 @@ impl Journal {
             return;
         }
         for frame in link.next_batch().iter().map(codec::encode) {
-            if link.can_resume {
-                self.unconfirmed_bytes += frame.len() + OVERHEAD;
-                self.unconfirmed.push_back(frame.clone());
-            }
+            self.unconfirmed_bytes += frame.len() + OVERHEAD;
+            self.unconfirmed.push_back(frame.clone());
             frames.push(frame);
         }
     }
@@ -124,9 +122,7 @@ fn about_link(message: Message) -> Bytes {
 pub(super) async fn run(link: Arc<Link>, mut carrier: Carrier, mut end: End) {
     let journal = Mutex::new(Journal::default());
     let (mut frames, services) = match &end {
-        End::Dialling { number, .. } => {
-            (Vec::from_iter(link.can_resume.then(|| about_link(Message::Begin(*number)))), None)
-        }
+        End::Dialling { number, .. } => (vec![about_link(Message::Begin(*number))], None),
         End::Accepting { services, .. } => (Vec::new(), Some(Arc::clone(services))),
     };
     loop {
@@ -245,7 +241,7 @@ fn handle(
         link.send_ready.notify_one();
         return journal.lock().confirm(count);
     }
-    if link.can_resume && journal.lock().count(bytes.len()) {
+    if journal.lock().count(bytes.len()) {
         link.send_ready.notify_one();
     }
     link.handle_frame(frame, services)

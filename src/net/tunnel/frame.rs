@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const WINDOW: usize = 64 * 1024;
 /// The window of a stream that carries the traffic of many players.
 pub(super) const WIDE_WINDOW: usize = 4 * 1024 * 1024;
-/// A stream is wide if the name of its service begins with this. Release 0.6 has no such service.
+/// A stream is wide if the name of its service begins with this.
 pub const WIDE_PREFIX: &str = "quorate:wide:";
 /// Maximum bytes that a stream sends per round-robin turn.
 pub(super) const DATA_MAX: usize = 16 * 1024;
@@ -20,7 +20,7 @@ pub(super) type Frame = (u64, Message);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Message {
-    /// Opens a stream to the named service. Sent by the dialling end.
+    /// Handled like `Connect`. Only 0.8.0 sends it, while its link is paused.
     Open(Bytes),
     Accept,
     Refuse(String),
@@ -32,9 +32,9 @@ pub(super) enum Message {
     End,
     /// The sender has finished both writing and reading.
     Close,
-    /// The stream has failed at the sender. This and the following need protocol version 5.
+    /// The stream has failed at the sender.
     Reset,
-    /// The first frame of a link that can resume, with a number that the dialling end has chosen.
+    /// The first frame of a link, with a number that the dialling end has chosen.
     Begin(u64),
     /// The first frame of a later transport stream of `link`. `received` is as in `Received`.
     Resume {
@@ -43,7 +43,7 @@ pub(super) enum Message {
     },
     /// The sender has received this many frames about streams. It is also the reply to `Resume`.
     Received(u64),
-    /// Like `Open`, from an end that understands `NoListener`. Both need protocol version 6.
+    /// Opens a stream to the named service. Sent by the dialling end.
     Connect(Bytes),
     /// Like `Refuse`, if the service has no listener.
     NoListener,

@@ -51,7 +51,7 @@ enum EndState {
 
 #[derive(Debug, Default)]
 struct StreamState {
-    /// The peer's reply to [`Message::Open`].
+    /// The peer's reply to [`Message::Connect`].
     open_result: Option<Result<(), Refusal>>,
     window: usize,
     inbox: BytesMut,
@@ -119,7 +119,7 @@ impl StreamState {
             _ if self.is_reset => {}
             Message::Reset => self.reset(),
             Message::Accept => self.open_result = Some(Ok(())),
-            Message::Refuse(reason) => self.open_result = Some(Err(Refusal::from_text(reason))),
+            Message::Refuse(reason) => self.open_result = Some(Err(Refusal::Other(reason))),
             Message::NoListener => self.open_result = Some(Err(Refusal::NoListener)),
             Message::Data(bytes)
                 if self.inbox.len() + self.credit_owed + bytes.len() > self.window =>
@@ -144,7 +144,7 @@ impl StreamState {
 struct StreamTable {
     streams: OrdMap<u64, StreamState>,
     last_id: u64,
-    /// `Open`, `Accept`, `Refuse` and `Reset` frames, sent ahead of all others.
+    /// The frames that open, accept, refuse or reset a stream, sent ahead of all others.
     handshakes: Vec<Frame>,
     /// Round-robin queue of the streams that may have something to send.
     send_queue: VecDeque<u64>,
@@ -159,8 +159,8 @@ struct StreamTable {
 pub(super) struct Link {
     /// The node at the other end.
     pub(super) node: NodeId,
-    /// Whether both ends can continue the link on a new transport stream.
-    pub(super) can_resume: bool,
+    /// Whether the link can continue on a new transport stream. One within a node has none.
+    can_resume: bool,
     /// The address at which the dialling end resumes the link.
     pub(super) dialled: OnceLock<SocketAddr>,
     table: Mutex<StreamTable>,
@@ -276,12 +276,7 @@ impl Link {
         result
     }
 
-    /// Opens a stream. `is_current` says that the other end understands [`Message::Connect`].
-    pub(super) async fn open(
-        self: Arc<Self>,
-        service: Bytes,
-        is_current: bool,
-    ) -> Result<ByteStream, Error> {
+    pub(super) async fn open(self: Arc<Self>, service: Bytes) -> Result<ByteStream, Error> {
         let id = {
             let mut table = self.table.lock();
             if table.streams.len() >= STREAMS_MAX {
@@ -291,18 +286,20 @@ impl Link {
             table.last_id += 1;
             let id = table.last_id;
             table.streams.insert(id, StreamState::new(&service));
-            let open = if is_current { Message::Connect } else { Message::Open };
-            table.handshakes.push((id, open(service.clone())));
+            table.handshakes.push((id, Message::Connect(service.clone())));
             id
         };
         self.send_ready.notify_one();
         // Created before the wait, so that a refusal or cancellation closes the stream on drop.
         let stream = ByteStream::new(Arc::clone(&self), id);
         let refused = |refusal: Refusal| {
-            let text = format!("node {} refuses the stream: {}", self.node, refusal.text(&service));
+            let text = |reason: &str| format!("node {} refuses the stream: {reason}", self.node);
             match refusal {
-                Refusal::NoListener => Error::NoListener(text),
-                Refusal::Other(_) => Error::Refused(text),
+                Refusal::NoListener => {
+                    let name = String::from_utf8_lossy(&service);
+                    Error::NoListener(text(&format!("nobody listens to '{name}'")))
+                }
+                Refusal::Other(reason) => Error::Refused(text(&reason)),
             }
         };
         let reply = poll_fn(|context| {
@@ -407,7 +404,6 @@ impl Link {
             return state.handle(message);
         }
         // Ignore frames that were in flight when the stream was closed locally.
-        let is_current = matches!(message, Message::Connect(_));
         let (Message::Open(service) | Message::Connect(service)) = message else { return Ok(()) };
         let is_valid = service.len() <= SERVICE_LEN_MAX && table.handshakes.len() < 2 * STREAMS_MAX;
         let services = services.filter(|_| is_valid).ok_or("opened a stream against the rules")?;
@@ -424,10 +420,8 @@ impl Link {
                 drop(table);
                 permit.send(ByteStream::new(Arc::clone(self), id));
             }
-            Err(Refusal::NoListener) if is_current => {
-                table.handshakes.push((id, Message::NoListener))
-            }
-            Err(refusal) => table.handshakes.push((id, Message::Refuse(refusal.text(&service)))),
+            Err(Refusal::NoListener) => table.handshakes.push((id, Message::NoListener)),
+            Err(Refusal::Other(reason)) => table.handshakes.push((id, Message::Refuse(reason))),
         }
         Ok(())
     }
@@ -478,16 +472,19 @@ mod tests {
         let handle = |id, message| link.handle_frame((id, message), Some(&services));
         let data = |size| Message::Data(vec![0; size].into());
         assert!(
-            link.handle_frame((1, Message::Open("s".into())), None).is_err(),
+            link.handle_frame((1, Message::Connect("s".into())), None).is_err(),
             "only the dialler opens"
         );
-        assert_eq!(handle(1, Message::Open("s".into())), Ok(()));
-        assert!(handle(1, Message::Open("s".into())).is_err(), "twice");
+        assert_eq!(handle(1, Message::Connect("s".into())), Ok(()));
+        assert!(handle(1, Message::Connect("s".into())).is_err(), "twice");
         assert_eq!(handle(1, data(WINDOW)), Ok(()));
         assert!(handle(1, data(1)).is_err(), "beyond the window");
         assert!(handle(1, Message::Credit(1)).is_err(), "credit for nothing");
         assert_eq!(handle(2, data(WINDOW)), Ok(()), "for a stream that is gone");
-        let mut flood = (2..).take(3 * STREAMS_MAX).map(|id| handle(id, Message::Open("s".into())));
+        assert_eq!(handle(3, Message::Open("none".into())), Ok(()));
+        assert_eq!(link.next_batch().last(), Some(&(3, Message::NoListener)));
+        let mut flood =
+            (2..).take(3 * STREAMS_MAX).map(|id| handle(id, Message::Connect("s".into())));
         assert!(flood.any(|result| result.is_err()), "refusals that nobody reads");
     }
 }

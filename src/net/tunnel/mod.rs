@@ -44,7 +44,7 @@ pub use self::frame::WIDE_PREFIX;
 use self::frame::{Frame, Message};
 use self::link::Link;
 pub use self::stream::ByteStream;
-use crate::transport::{self, Class, Inbound, Peer, Purpose, RESUMPTION_SINCE, Transport};
+use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
 
 const PURPOSE: Purpose =
     Purpose { class: Class::Tunnel, group: GroupId(0), formation: FormationId::NONE };
@@ -53,8 +53,6 @@ const SERVICE_LEN_MAX: usize = 255;
 const BACKLOG_MAX: usize = 4096;
 /// How long another node may take to accept or refuse a stream.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Releases up to 0.7 send and recognize this refusal only as text.
-const NO_LISTENER: &str = "nobody listens to";
 
 /// An error from opening a stream or listening on a service.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,19 +75,6 @@ pub enum Error {
 enum Refusal {
     NoListener,
     Other(String),
-}
-
-impl Refusal {
-    fn from_text(text: String) -> Self {
-        if text.starts_with(NO_LISTENER) { Self::NoListener } else { Self::Other(text) }
-    }
-
-    fn text(&self, service: &[u8]) -> String {
-        match self {
-            Self::NoListener => format!("{NO_LISTENER} '{}'", String::from_utf8_lossy(service)),
-            Self::Other(text) => text.clone(),
-        }
-    }
 }
 
 /// Accepts the streams opened to one service.
@@ -152,7 +137,7 @@ pub struct Tunnels {
     outbound: Mutex<OrdMap<NodeId, OutboundLink>>,
     /// The number of the next outbound link.
     next_number: AtomicU64,
-    /// The newest link of each node that can resume it.
+    /// The newest link that each node has dialled.
     inbound: Mutex<OrdMap<NodeId, InboundLink>>,
     /// Inbound and outbound links. Each lives as long as its task or one of its streams.
     links: Mutex<Vec<Weak<Link>>>,
@@ -200,12 +185,7 @@ impl Tunnels {
         service: &[u8],
     ) -> Result<ByteStream, Error> {
         let service = check_service(service)?;
-        let connect = async {
-            let link = self.link_to(node, peer).await?;
-            let is_current = node == self.transport.identity().node
-                || self.transport.version(peer) >= Some(transport::STORE_SINCE);
-            link.open(service, is_current).await
-        };
+        let connect = async { self.link_to(node, peer).await?.open(service).await };
         let timed_out =
             |_| Error::Unreachable(format!("node {node} did not answer in {CONNECT_TIMEOUT:?}"));
         timeout(CONNECT_TIMEOUT, connect).await.map_err(timed_out)?
@@ -240,7 +220,7 @@ impl Tunnels {
                     Error::Unreachable(error.to_string())
                 }
             })?;
-            let link = self.new_link(node, self.transport.version(peer) >= Some(RESUMPTION_SINCE));
+            let link = self.new_link(node, true);
             link.dialled.get_or_init(|| peer.address);
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
             let transport = Arc::downgrade(&self.transport);
@@ -270,16 +250,15 @@ impl Tunnels {
         if let (_, Message::Resume { link, received }) = first {
             return self.resume(remote.id, link, (carrier, received));
         }
-        let link = self.new_link(remote.id, matches!(first, (_, Message::Begin(_))));
+        let (_, Message::Begin(number)) = first else { return };
+        let link = self.new_link(remote.id, true);
         let (sender, resumptions) = mpsc::channel(1);
-        if let (_, Message::Begin(number)) = first {
-            let entry = InboundLink { number, link: Arc::downgrade(&link), resumptions: sender };
+        let entry = InboundLink { number, link: Arc::downgrade(&link), resumptions: sender };
+        {
             let mut inbound = self.inbound.lock();
             inbound.retain(|_, entry| !entry.resumptions.is_closed());
             // This ends any pause of the node's previous link, which it has given up.
             inbound.insert(remote.id, entry);
-        } else if link.handle_frame(first, Some(&self.services)).is_err() {
-            return;
         }
         let end = End::Accepting { services: Arc::clone(&self.services), resumptions };
         Box::pin(carrier::run(link, carrier, end)).await;

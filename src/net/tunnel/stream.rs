@@ -44,8 +44,7 @@ impl ByteStream {
     ///
     /// Both ends must call this. At each pause, `give_up` is called, and the stream fails when its
     /// future completes. The streams that one node has opened to another pause and fail together,
-    /// and use the `give_up` that was set last. This has no effect on a stream within one node, or
-    /// if the other node runs an older release.
+    /// and use the `give_up` that was set last. This has no effect on a stream within one node.
     pub fn set_resumable<F>(&self, give_up: impl Fn() -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + Send + 'static,

@@ -176,13 +176,11 @@ pub(crate) async fn guest_transport(
     let credentials = config.credentials(rng_seed).map_err(crate::node::StartError::Config)?;
     let parts = Parts { socket: Socket::Real(socket), rng_seed };
     let started = Transport::start(config.transport, credentials, identity, parts).await?;
-    let release = env!("CARGO_PKG_VERSION").to_owned();
     let supported = Level::NEWEST.number();
     started.0.set_capabilities(Capabilities {
-        release,
         supported,
         is_settled: false,
-        ..Capabilities::fixed(config.cluster.settings())
+        ..Capabilities::initial(config.cluster.settings())
     });
     started.0.set_store(store_of(url)?);
     Ok(started)

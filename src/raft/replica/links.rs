@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_base::codec;
 use quorate_base::ids::{FormationId, GroupId, NodeId, Placement};
 use quorate_disk::locks::Host;
-use quorate_net::transport::{self, CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
+use quorate_net::transport::{self, Class, Peer, Purpose, Transport};
 use tokio::sync::watch;
 
 use super::acks::Acks;
@@ -21,7 +21,7 @@ use super::history::{History, Origin};
 use super::log;
 use super::peers::Peers;
 use super::raft::Types;
-use super::wire::{Answer, Call, DELEGATION_SINCE};
+use super::wire::{Answer, Call};
 use crate::config::Config;
 
 /// The only Raft group.
@@ -153,15 +153,6 @@ impl Links {
     pub fn peer(&self, node: NodeId, placement: &Placement) -> Peer {
         let address = self.addresses.lock().get(&node).copied();
         Peer { id: Some(node), address: address.unwrap_or(placement.address) }
-    }
-
-    pub(crate) fn supports_delegation(&self, peer: &Peer) -> bool {
-        self.transport.version(peer).is_some_and(|version| version >= DELEGATION_SINCE)
-    }
-
-    /// Returns `true` unless the peer's protocol version is known to predate feature levels.
-    pub fn supports_levels(&self, peer: &Peer) -> bool {
-        self.transport.version(peer).is_none_or(|version| version >= CAPABILITIES_SINCE)
     }
 
     pub fn is_formation(&self, formation: FormationId) -> bool {

@@ -202,8 +202,7 @@ impl RaftNetworkV2<Types> for Client {
             self.links.host.share().map_err(|error| unreachable(&error))?;
             let links = Arc::clone(&self.links);
             let state = Arc::clone(&self.state);
-            let can_commit = links.supports_delegation(&peer);
-            let outbox = Outbox::new(Arc::clone(&links), state, self.target, can_commit);
+            let outbox = Outbox::new(Arc::clone(&links), state, self.target);
             Ok(AppendStream::new(&links, outbox, (first, input), (sender, receiver))
                 .results(links.purges()))
         })

@@ -60,8 +60,6 @@ pub struct Outbox {
     links: Arc<Links>,
     state: Arc<State>,
     follower: NodeId,
-    /// Whether the follower supports [`COMMIT_NEXT`].
-    can_commit: bool,
     delayed: Option<UnsentRequest>,
     /// Notified when a follower is about to wait for the commit index.
     flushes: watch::Receiver<()>,
@@ -83,13 +81,12 @@ fn end_of(request: &Request) -> Option<LogId> {
 }
 
 impl Outbox {
-    pub fn new(links: Arc<Links>, state: Arc<State>, follower: NodeId, can_commit: bool) -> Self {
+    pub fn new(links: Arc<Links>, state: Arc<State>, follower: NodeId) -> Self {
         Self {
             flushes: links.commits_wanted(),
             links,
             state,
             follower,
-            can_commit,
             delayed: None,
             awaited_index: 0,
             sent_commit: 0,
@@ -204,7 +201,7 @@ impl Outbox {
         let two_are_quorum = self.voters().is_some_and(|voters| voters <= 3);
         let leader_counts =
             !self.links.log().is_durable() && self.state.votes(id.leader_id.node_id);
-        self.can_commit && two_are_quorum && leader_counts && self.links.acks.delegate(id)
+        two_are_quorum && leader_counts && self.links.acks.delegate(id)
     }
 
     /// Returns `true` if more entries are likely soon and these can commit without this follower.

@@ -31,9 +31,6 @@ use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::session_ends::{SessionEnd, SessionEndQuery};
 use super::settings::AdoptedSettings;
 
-/// The first version of the protocol that has [`COMMIT_NEXT`].
-pub(crate) const DELEGATION_SINCE: u16 = 3;
-
 /// Marker frame: the follower may commit the next request's entries as soon as it has them.
 pub const COMMIT_NEXT: Bytes = Bytes::new();
 

@@ -3,8 +3,8 @@
 //! # A broken stream
 //!
 //! A QUIC stream breaks after 1.5 s of silence by default, and its connection often does not
-//! outlast a stopped process either (`transport/monitor.rs`). So from protocol version 5 on,
-//! messages are recovered above the transport:
+//! outlast a stopped process either (`transport/monitor.rs`). So messages are recovered above the
+//! transport:
 //!
 //! 1. The publisher keeps each sent message until the receiver confirms it, which the receiver does
 //!    about every 32 KiB (`history.rs`).
@@ -29,7 +29,7 @@
 //! # What subscribers are told
 //!
 //! - Messages are numbered on each peer stream. So the receiving node knows how many were lost to a
-//!   full queue, or to a broken stream of an older release that repeats nothing.
+//!   full queue.
 //! - If a peer stream ends uncleanly and does not come back, subscribers are told of a loss of
 //!   unknown size.
 //! - A planned leave ends its peer streams cleanly, and causes no report.

@@ -245,13 +245,13 @@ impl Outbox {
         queue.announced
     }
 
-    /// Call after [`Outbox::start_stream`]. If the receiver `can_resume`, the unconfirmed messages
-    /// are sent again, and this returns the number at which they start.
-    pub(super) fn rewind(&self, can_resume: bool) -> Option<u64> {
+    /// Call after [`Outbox::start_stream`]. The unconfirmed messages are then sent again, and this
+    /// returns the number at which they start.
+    pub(super) fn rewind(&self) -> u64 {
         let queue = &mut *self.queue.lock();
-        queue.history = can_resume.then(|| queue.history.take().unwrap_or_default());
-        queue.announced = queue.history.as_mut()?.rewind().unwrap_or(queue.announced);
-        Some(queue.announced)
+        let history = queue.history.get_or_insert_default();
+        queue.announced = history.rewind().unwrap_or(queue.announced);
+        queue.announced
     }
 
     /// Records that the receiver needs no message before `next` again.
@@ -451,18 +451,19 @@ mod tests {
     }
 
     #[test]
-    fn unconfirmed_messages_are_repeated_only_to_a_receiver_that_can_resume() {
+    fn unconfirmed_messages_are_repeated_on_a_new_stream() {
         let outbox = Outbox::new(1_000);
-        let restart = |can_resume| (outbox.start_stream(), outbox.rewind(can_resume));
-        assert_eq!(restart(true), (0, Some(0)));
+        let restart = || (outbox.start_stream(), outbox.rewind());
+        assert_eq!(restart(), (0, 0));
         for _ in 0..4 {
             outbox.push_message(payload(250));
             outbox.try_take();
         }
-        assert_eq!(restart(true), (4, Some(1)), "the history is bounded");
+        assert_eq!(restart(), (4, 1), "the history is bounded");
         outbox.confirm(2);
         assert_eq!(runs(outbox.try_take()), [Some(2), None, None]);
-        assert_eq!(restart(false), (4, None));
+        outbox.confirm(4);
+        assert_eq!(restart(), (4, 4));
         assert!(outbox.try_take().is_empty());
     }
 

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! One task writes the peer's outbox. Invariants: there is one QUIC stream and one writer at a
-//! time, so messages arrive in order; a new stream repeats the unconfirmed messages only to a peer
-//! that skips those it has.
+//! time, so messages arrive in order; a new stream repeats the unconfirmed messages, and the peer
+//! skips those it has.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -26,10 +26,7 @@ use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::interest::Event;
 use crate::pubsub::interest::actions::{self, ProtocolError};
 use crate::pubsub::{datagram, requests};
-use crate::transport::{
-    self, CAPABILITIES_SINCE, Class, FrameReceiver, FrameSender, Peer, Purpose, RESUMPTION_SINCE,
-    Transport,
-};
+use crate::transport::{self, Class, FrameReceiver, FrameSender, Peer, Purpose, Transport};
 
 /// The purpose of all peer streams. Messages belong to no Raft group or formation.
 pub(crate) const PURPOSE: Purpose =
@@ -59,8 +56,6 @@ pub(crate) struct PeerStream {
     is_dead: bool,
     /// Whether the peer is a known member, rather than having only requested the stream.
     pub(crate) is_confirmed: bool,
-    /// Whether the connected peer supports [`Control::ReplyTo`].
-    supports_reply_to: bool,
     /// Number of QUIC streams opened so far.
     pub(crate) streams: u64,
     /// How many messages were not sent because no subscriber at the peer listens.
@@ -87,9 +82,9 @@ impl PeerStream {
         }
     }
 
-    /// Sends the [`Control::ReplyTo`] for the next message, if the peer supports it.
+    /// Sends the [`Control::ReplyTo`] for the next message, if the stream is up.
     pub(crate) fn send_reply_to(&self, reply_to: &Bytes) {
-        if self.is_up && self.supports_reply_to {
+        if self.is_up {
             // If the hint is dropped, the reply is simply broadcast.
             let _full = self.outbox.push_frame(reply_to.clone());
         }
@@ -164,7 +159,6 @@ impl Hub {
             is_silent: false,
             is_dead: false,
             is_confirmed,
-            supports_reply_to: false,
             streams: 0,
             withheld: 0,
             attempt: 0,
@@ -252,16 +246,12 @@ impl State {
     /// Marks the peer stream as connected and returns the first frames to send.
     fn on_connected(
         &mut self,
-        target: &Peer,
+        peer: NodeId,
         outbox: &Arc<Outbox>,
-        links: &Links,
+        generation: u64,
     ) -> Option<Vec<Bytes>> {
-        let peer = target.id?;
-        let generation = links.generation;
         let attempt = self.next_number();
         let peer_stream = self.peer_stream(peer, outbox)?;
-        let version = links.transport.version(target);
-        peer_stream.supports_reply_to = version >= Some(CAPABILITIES_SINCE);
         peer_stream.attempt = attempt;
         peer_stream.is_up = true;
         peer_stream.is_silent = false;
@@ -273,13 +263,10 @@ impl State {
             peer_stream: peer_stream.number,
             next: outbox.start_stream(),
         };
-        let first = outbox.rewind(version >= Some(RESUMPTION_SINCE));
-        let repeat = first.map(|first| Repeat { origin: peer_stream.origin, first });
-        let opening =
-            repeat.map_or(Control::Hello(hello), |repeat| Control::Resume { hello, repeat });
-        let mut frames = vec![wire::control(&opening)];
+        let repeat = Repeat { origin: peer_stream.origin, first: outbox.rewind() };
+        let mut frames = vec![wire::control(&Control::Resume { hello, repeat })];
         // The `Behind` frames between the repeated messages were not kept.
-        if self.logged_position > 0 && first.is_some_and(|first| first < hello.next) {
+        if self.logged_position > 0 && repeat.first < hello.next {
             frames.push(wire::control(&Control::Behind { position: self.logged_position }));
         }
         self.update_interest(Event::PeerReset(peer));
@@ -362,7 +349,9 @@ async fn run_stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Resul
     let target = Peer { id: Some(peer), address };
     let (mut sender, mut receiver, _) =
         links.transport.open(&target, PURPOSE).await.map_err(dial_error)?;
-    let Some(opening) = hub.state().on_connected(&target, outbox, links) else { return Ok(()) };
+    let Some(opening) = hub.state().on_connected(peer, outbox, links.generation) else {
+        return Ok(());
+    };
     let result = tokio::select! {
         biased;
         result = when_woken(write(&mut sender, opening, outbox)) => result,
@@ -453,7 +442,7 @@ impl Hub {
             }
             Control::Refused { id, refusal } => state.on_refusal(peer, id, refusal),
             Control::Received { next } => outbox.confirm(next),
-            Control::Hello(_)
+            Control::Retired
             | Control::Resume { .. }
             | Control::Run { .. }
             | Control::Attach { .. }

@@ -134,11 +134,9 @@ async fn serve_stream(
     let Some((mut hello, repeat)) = hello else { return Ok(()) };
     let stream = {
         let mut state = hub.state();
-        if let Some(repeat) = repeat {
-            hello.next = state.arrivals.resumption(remote.id, hello, repeat);
-        }
+        hello.next = state.arrivals.resumption(remote.id, hello, repeat);
         let stream = state.open(remote.id, hello, return_path)?;
-        state.arrivals.set_origin(remote.id, repeat.map_or(hello.peer_stream, |it| it.origin));
+        state.arrivals.set_origin(remote.id, repeat.origin);
         stream
     };
     tracing::debug!(peer = %remote.id, ?hello, "accepted its peer stream");
@@ -149,24 +147,23 @@ async fn serve_stream(
         is_clean: false,
         return_path,
         stuck_at: None,
-        start: repeat.map(|_| hello.next),
+        start: hello.next,
         repeats: 0,
         unconfirmed_bytes: 0,
     };
-    if repeat.is_some_and(|repeat| repeat.first < hello.next) {
+    if repeat.first < hello.next {
         reader.confirm();
     }
     reader.run(receiver).await
 }
 
-/// Returns the hello, and what is repeated if the publisher resumes.
+/// Returns the hello, and which messages the publisher repeats.
 async fn receive_hello(
     receiver: &mut FrameReceiver,
-) -> Result<Option<(Hello, Option<Repeat>)>, ServeError> {
+) -> Result<Option<(Hello, Repeat)>, ServeError> {
     let Some(frame) = receiver.receive().await? else { return Ok(None) };
     match wire::decode(frame)? {
-        Frame::Control(Control::Hello(hello)) => Ok(Some((hello, None))),
-        Frame::Control(Control::Resume { hello, repeat }) => Ok(Some((hello, Some(repeat)))),
+        Frame::Control(Control::Resume { hello, repeat }) => Ok(Some((hello, repeat))),
         Frame::Control(_) | Frame::Message(_) | Frame::Request(_) | Frame::Reply(_) => {
             Err(ServeError::UnexpectedFrame)
         }
@@ -206,8 +203,8 @@ struct Reader<'a> {
     return_path: &'a ReturnPath,
     /// The applied position at which the last wait for the log timed out.
     stuck_at: Option<u64>,
-    /// If the publisher repeats messages, the number of the first one to deliver.
-    start: Option<u64>,
+    /// The number of the first message to deliver. The publisher may repeat earlier ones.
+    start: u64,
     /// How many messages of the current run come before `start`.
     repeats: u64,
     unconfirmed_bytes: usize,
@@ -227,11 +224,9 @@ impl Reader<'_> {
                 let Some(position) = fence else { break };
                 self.await_log(position).await;
             }
-            if self.start.is_some() {
-                self.unconfirmed_bytes += size.max(CONFIRM_BYTES / BATCH_MAX);
-                if self.unconfirmed_bytes >= CONFIRM_BYTES {
-                    self.confirm();
-                }
+            self.unconfirmed_bytes += size.max(CONFIRM_BYTES / BATCH_MAX);
+            if self.unconfirmed_bytes >= CONFIRM_BYTES {
+                self.confirm();
             }
         }
         self.is_clean = true;
@@ -250,7 +245,7 @@ impl Reader<'_> {
     /// Follows the numbers of repeated messages. Returns `true` if `frame` is to be skipped.
     fn is_repeat(&mut self, frame: &Frame) -> bool {
         if let Frame::Control(Control::Run { first }) = frame {
-            self.repeats = self.start.map_or(0, |start| start.saturating_sub(*first));
+            self.repeats = self.start.saturating_sub(*first);
             return self.repeats > 0;
         }
         let is_repeat = self.repeats > 0
@@ -401,7 +396,7 @@ impl Reader<'_> {
                 let actions = state.interest.handle(Event::Acknowledged { publisher, id });
                 state.execute(actions)?;
             }
-            Control::Hello(_)
+            Control::Retired
             | Control::Resume { .. }
             | Control::Received { .. }
             | Control::Query { .. }

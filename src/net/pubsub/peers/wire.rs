@@ -71,7 +71,8 @@ impl Publication {
 /// travel back to the publisher; the publisher sends all others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    Hello(Hello),
+    /// Never sent. It keeps the indexes of the other variants.
+    Retired,
     /// The following messages are numbered consecutively from `first`.
     Run {
         first: u64,
@@ -129,8 +130,7 @@ pub(crate) enum Control {
     Behind {
         position: u64,
     },
-    /// The next message on `channel` is a call: route its answer on `reply` to the sender only. Not
-    /// supported by release 0.2.0.
+    /// The next message on `channel` is a call: route its answer on `reply` to the sender only.
     ReplyTo {
         channel: Bytes,
         reply: Bytes,
@@ -150,18 +150,18 @@ pub(crate) enum Control {
         publisher: NodeId,
         count: Option<u64>,
     },
-    /// Replaces `Hello` from protocol version 5 on.
+    /// The first frame of each QUIC stream of a peer stream.
     Resume {
         hello: Hello,
         repeat: Repeat,
     },
-    /// The receiver needs no message before `next` again. Sent only after `Resume`.
+    /// The receiver needs no message before `next` again.
     Received {
         next: u64,
     },
 }
 
-/// The first frame of each QUIC stream of a peer stream.
+/// Identifies a QUIC stream of a peer stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     /// The publisher's generation. Streams are ordered by generation, then by `attempt`.
@@ -364,7 +364,6 @@ mod tests {
         };
         check(Frame::Message(publication), "00010000000000000102000000000000000300000000");
         let hello = Hello { generation: 300, attempt: 2, peer_stream: 1, next: 7 };
-        check(Frame::Control(Control::Hello(hello)), "010100fb2c01020107");
         let repeat = Repeat { origin: 1, first: 5 };
         check(Frame::Control(Control::Resume { hello, repeat }), "010112fb2c010201070105");
         check(Frame::Control(Control::Received { next: 7 }), "01011307");

@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::pubsub::peers;
-use crate::pubsub::peers::wire::{self, Control, Hello};
+use crate::pubsub::peers::wire::{self, Control};
 use crate::transport::{FrameReceiver, FrameSender, Link, Peer};
 
 #[tokio::test(start_paused = true)]
@@ -339,10 +339,6 @@ async fn open_raw(transport: &Transport, to: u8) -> (FrameSender, FrameReceiver)
     (sender, receiver)
 }
 
-fn hello(attempt: u64, next: u64) -> Bytes {
-    wire::control(&Control::Hello(Hello { generation: 1, attempt, peer_stream: 1, next }))
-}
-
 #[tokio::test(start_paused = true)]
 async fn broken_members_lose_their_stream_and_nothing_else() {
     let network = MemoryNetwork::new(18);
@@ -351,17 +347,17 @@ async fn broken_members_lose_their_stream_and_nothing_else() {
     let subscriber = victim.subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     let message = wire::message(Kind::Channel, 7, 0, b"news", b"hi");
-    let run = wire::control(&Control::Run { first: 5 });
+    let run = |first| wire::control(&Control::Run { first });
     let streams: [&[Bytes]; 9] = [
         &[Bytes::new()],
         &[Bytes::from_static(b"\x07junk")],
         std::slice::from_ref(&message),
         &[hello(1, 0), Bytes::from_static(b"\x00\x00\x00")],
         &[hello(2, 0), hello(3, 0)],
-        &[hello(4, 6), run],
-        &[hello(5, 0), wire::control(&Control::Counts(vec![(1, 1)]))],
-        &[hello(6, 0), wire::control(&Control::Prune { names: Vec::new() })],
-        &[hello(7, 0), wire::control(&Control::Grafted { attempt: 7, id: 1 })],
+        &[hello(4, 0), run(6), run(5)],
+        &[hello(5, 6), wire::control(&Control::Counts(vec![(1, 1)]))],
+        &[hello(6, 6), wire::control(&Control::Prune { names: Vec::new() })],
+        &[hello(7, 6), wire::control(&Control::Grafted { attempt: 7, id: 1 })],
     ];
     for frames in streams {
         let (mut sender, mut receiver) = open_raw(&transport, 1).await;

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
 use super::fixtures::*;
+use super::peers::wire::{self, Control, Hello, Repeat};
 use super::*;
 use crate::transport::{Class, MemoryNetwork};
 
@@ -61,6 +62,12 @@ async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
         assert!(Instant::now() < deadline, "{what} did not come");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// Returns the first frame of a stream that starts at message `next`, and repeats none.
+fn hello(attempt: u64, next: u64) -> Bytes {
+    let hello = Hello { generation: 1, attempt, peer_stream: 1, next };
+    wire::control(&Control::Resume { hello, repeat: Repeat { origin: 1, first: next } })
 }
 
 /// Returns a node's report about its peer.

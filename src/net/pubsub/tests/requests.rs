@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::pubsub::peers::wire::{self, Control, Frame, Hello};
+use crate::pubsub::peers::wire::{self, Control, Frame};
 use crate::pubsub::requests::frame;
 use crate::transport::Peer;
 
@@ -311,13 +311,12 @@ async fn invalid_request_frames_harm_only_the_senders_stream() {
     let victim = node(&network, 1).await;
     let (transport, _broken) = node_with(&network, 2, Config::default(), 1).await;
     let responder = victim.respond(b"jobs").unwrap();
-    let hello = Hello { generation: 1, attempt: 7, peer_stream: 1, next: 0 };
     let peer = Peer { id: Some(id(1)), address: address(1) };
     let (mut sender, mut receiver, _) =
         transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();
     let request = |attempt, id, channel: &[u8]| frame::request(attempt, id, channel, b"hi");
     let mut frames = vec![
-        wire::control(&Control::Hello(hello)),
+        hello(7, 0),
         request(6, 1, b"jobs"),
         request(7, 2, b"nobody"),
         request(7, 3, b"jobs"),

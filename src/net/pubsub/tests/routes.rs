@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::pubsub::peers;
-use crate::pubsub::peers::wire::{self, Control, Frame, Hello};
+use crate::pubsub::peers::wire::{self, Control, Frame};
 use crate::transport::{FrameReceiver, FrameSender, Peer};
 
 /// Publishes until a peer has pruned the channel.
@@ -320,8 +320,7 @@ async fn open_raw_stream(
     let peer = Peer { id: Some(id(to)), address: address(to) };
     let (mut sender, receiver, _) =
         transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();
-    let hello = Hello { generation: 1, attempt, peer_stream: 1, next: 0 };
-    sender.send(wire::control(&Control::Hello(hello))).await.unwrap();
+    sender.send(hello(attempt, 0)).await.unwrap();
     (sender, receiver)
 }
 

@@ -38,10 +38,8 @@ pub(super) struct Description {
     capacity: Capacity,
     budget: Budget,
     followed: AdoptedSettings,
-    #[serde(default)]
     demand: Demand,
     /// Whether the node has yet to receive the state.
-    #[serde(default)]
     is_empty: bool,
 }
 
@@ -102,33 +100,12 @@ impl Requests {
             return Some(self.description());
         }
         let peer = self.replica.links.peer(node, placement);
-        // Release 0.2.0 declines this call, which still shows that the node is alive.
-        let answer = self
-            .replica
-            .links
-            .call_unformed(&peer, &Call::Describe { support }, CALL_TIMEOUT)
-            .await;
-        if let Ok(Answer::Described { json }) = answer {
-            let description: Description = serde_json::from_str(&json).ok()?;
-            let is_valid =
-                description.followed.is_valid() && description.configured.check().is_ok();
-            return is_valid.then_some(description);
-        }
-        let is_old = matches!(answer, Err(quorate_net::transport::Error::NoAnswer))
-            && !self.replica.links.supports_levels(&peer);
-        is_old.then(|| {
-            // Release 0.2.0 accepts only peers with equal settings, so it must have ours.
-            let level = Level::V0_2;
-            let local = self.description();
-            Description {
-                release: level.release().unwrap_or_default().to_owned(),
-                supported: level,
-                allowed: level,
-                since: None,
-                configured: local.followed.first,
-                ..local
-            }
-        })
+        let call = Call::Describe { support };
+        let answer = self.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await;
+        let Ok(Answer::Described { json }) = answer else { return None };
+        let description: Description = serde_json::from_str(&json).ok()?;
+        let is_valid = description.followed.is_valid() && description.configured.check().is_ok();
+        is_valid.then_some(description)
     }
 
     /// Asks `members` for the cluster's settings and size. Returns the first reply from a node that
