@@ -123,11 +123,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             Answer::OutagePromised(shared.store.give_outage_promise(tenure, waived))
         }
         _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
-        Call::Promise { initiator, formation } => {
-            answers::bootstrap(shared, initiator, formation, None)
-        }
         Call::Bootstrap { initiator, formation, settings } => {
-            answers::bootstrap(shared, initiator, formation, Some(*settings))
+            answers::bootstrap(shared, initiator, formation, *settings)
         }
         Call::StoreState => {
             Answer::StoreState(Box::new((shared.store.used_address(), shared.store.state())))
@@ -135,9 +132,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => answers::resume(shared, founder, from, next).await,
-        Call::Recover => recover(shared, None).await,
-        Call::RecoverWithReport { is_dry_run: true } => recover(shared, Some(DryRun)).await,
-        Call::RecoverWithReport { is_dry_run: false } => recover(shared, Some(Execute)).await,
+        Call::RecoverWithReport { is_dry_run: true } => recover(shared, DryRun).await,
+        Call::RecoverWithReport { is_dry_run: false } => recover(shared, Execute).await,
         Call::Withdraw { formation } => {
             shared.bootstrap_promise.withdraw(&shared.replica, formation)
         }
@@ -153,7 +149,6 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             answer_raft(shared, call).await
         }
         Call::Return { node } => answers::admit(shared, node).await,
-        Call::ResumeLegacy { next, .. } => answers::resume_legacy(shared, next).await,
         Call::Quorum { vote, is_lost } => {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
@@ -165,9 +160,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         }
         Call::Survey => answers::survey(shared, None).await,
         Call::Yield { to, next } => answers::survey(shared, Some((to, next))).await,
-        Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
-            read_index::answer(&shared.requests, node, vote).await
-        }
+        Call::ReadIndex { node, vote } => read_index::answer(&shared.requests, node, vote).await,
         Call::SessionEnds(it) => Answer::SessionEnds(shared.replica.state.session_ends.answer(it)),
         Call::GivenVote => shared.requests.report_vote().await,
         Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
@@ -184,7 +177,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
     }
 }
 
-async fn recover(shared: &Arc<Recovery>, mode: Option<RecoveryMode>) -> Answer {
+async fn recover(shared: &Arc<Recovery>, mode: RecoveryMode) -> Answer {
     // Spawned, so that a closed stream cannot cancel the recovery halfway.
     let recovery = manual_recovery::answer(Arc::clone(shared), mode);
     let done = shared.replica.task("manual recovery").spawn(recovery).await;

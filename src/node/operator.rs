@@ -90,13 +90,12 @@ enum Body {
 
 /// Returns the JSON reply to a recovery, for `POST /recover` and the cluster port.
 ///
-/// `keys` is null if a node of an earlier release has recovered. A dry run has no `epoch`.
+/// A dry run has no `epoch`.
 pub(crate) fn recovery_json(recovery: &RecoveryReport) -> Value {
     let RecoveryReport { before, formation, last, voters, address, state } = recovery;
     let (keys, age, missing) = match *state {
-        KeptState::Copy { keys, age, missing } => (Some(keys), Some(age.as_secs()), Some(missing)),
-        KeptState::Nothing => (Some(0), None, None),
-        KeptState::Unknown => (None, None, None),
+        KeptState::Copy { keys, age, missing } => (keys, Some(age.as_secs()), Some(missing)),
+        KeptState::Nothing => (0, None, None),
     };
     let is_empty = *state == KeptState::Nothing;
     json!({

@@ -22,29 +22,25 @@ use super::shared::Recovery;
 /// Timeout for each of the leader's steps in a `Return` call.
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Answers a founder that wants to begin an empty cluster. Release 0.2.0 sends no `settings`.
+/// Answers a founder that wants to begin an empty cluster.
 pub(crate) fn bootstrap(
     shared: &Recovery,
     founder: NodeId,
     formation: FormationId,
-    settings: Option<AdoptedSettings>,
+    settings: AdoptedSettings,
 ) -> Answer {
     let objection = shared.with_machine(|machine, facts| {
         if machine.has_left_state(facts) {
             Some("has a state")
-        } else if settings.is_some() && !machine.may_enter(facts, formation) {
+        } else if !machine.may_enter(facts, formation) {
             Some("has left that formation")
         } else {
-            (settings.is_some() && !machine.allows_bootstrap(founder)).then_some("knows of a state")
+            (!machine.allows_bootstrap()).then_some("knows of a state")
         }
     });
-    let promise = &shared.bootstrap_promise;
-    match (objection, settings) {
-        (Some(reason), _) => Answer::Refused { reason: reason.to_owned() },
-        (None, Some(settings)) => {
-            promise.promise_with(&shared.replica, founder, formation, settings)
-        }
-        (None, None) => promise.promise(&shared.replica, founder, formation),
+    match objection {
+        Some(reason) => Answer::Refused { reason: reason.to_owned() },
+        None => shared.bootstrap_promise.promise(&shared.replica, founder, formation, settings),
     }
 }
 
@@ -65,12 +61,6 @@ pub(crate) async fn resume(
         }
         Err(failure) => Answer::Refused { reason: failure.to_string() },
     }
-}
-
-/// Continues from a local journal at the request of a survivor of release 0.3.0.
-pub(crate) async fn resume_legacy(shared: &Recovery, next: FormationId) -> Answer {
-    let asked = shared.driver.ask(Event::LegacyResumeAsked { next }).await;
-    asked.map_or_else(|failure| Answer::Refused { reason: failure.to_string() }, |_| Answer::Done)
 }
 
 /// Reports this node's last log id to a survivor. With `promise`, also promises to follow it.

@@ -28,19 +28,9 @@ struct Promise {
 pub(crate) struct BootstrapPromise(Mutex<Option<Promise>>);
 
 impl BootstrapPromise {
-    /// Promises to join `formation`, unless this node has promised or joined another.
+    /// Promises to join `formation` with the initiator's `settings`, unless this node has promised
+    /// or joined another.
     pub(crate) fn promise(
-        &self,
-        replica: &Replica,
-        initiator: NodeId,
-        formation: FormationId,
-    ) -> Answer {
-        let settings = *replica.state.settings.borrow();
-        self.promise_with(replica, initiator, formation, settings)
-    }
-
-    /// Like [`Self::promise`], but adopts the initiator's settings.
-    pub(crate) fn promise_with(
         &self,
         replica: &Replica,
         initiator: NodeId,

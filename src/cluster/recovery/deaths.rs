@@ -17,8 +17,7 @@ use openraft::raft::TransferLeaderRequest;
 use quorate_base::ids::{NodeId, SessionId};
 use quorate_base::ordered::{OrdMap, OrdSet};
 use quorate_base::time::{beat, timeouts};
-use quorate_data::command::{Action, Level};
-use quorate_data::keyspace::Keyspace;
+use quorate_data::command::Action;
 use quorate_disk::locks::{self, Evidence, OpenLocks};
 use quorate_raft::replica::raft::Vote;
 use quorate_raft::replica::roster::{SessionPeer, SessionPeers};
@@ -27,7 +26,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::machine::silence::POLL_INTERVAL;
-use super::moved_nodes;
 use super::shared::Recovery;
 
 /// Timeout and retry interval for reporting a death to the same leader.
@@ -53,13 +51,6 @@ pub(crate) async fn handle_report(
 ) -> Answer {
     if !shared.replica.is_leader() {
         return Answer::NotLeader { leader: shared.observers.leader() };
-    }
-    // Release 0.2.0 trusts any stale lock file, even if the node has moved to another host.
-    let is_doubtful = is_durable && shared.replica.state.with(Keyspace::level) < Level::V0_3;
-    if let Some(node) = shared.replica.state.node_of(session).filter(|_| is_doubtful)
-        && moved_nodes::is_reachable(shared, node).await
-    {
-        return Answer::Refused { reason: format!("node {node} answers") };
     }
     end_session(shared, session, is_durable).await;
     Answer::Done

@@ -402,10 +402,9 @@ async fn gather_promises(
 ) -> Option<FormationId> {
     let initiator = shared.replica.node;
     let formation = shared.new_formation();
-    if !matches!(
-        shared.bootstrap_promise.promise(&shared.replica, initiator, formation),
-        Answer::Done
-    ) {
+    let settings = *shared.replica.state.settings.borrow();
+    let own = shared.bootstrap_promise.promise(&shared.replica, initiator, formation, settings);
+    if !matches!(own, Answer::Done) {
         return None;
     }
     let ask = async |other: &Candidate| {
@@ -463,25 +462,18 @@ async fn discover_members(shared: &Recovery, others: &[Candidate]) {
     let current = shared.replica.links.formation();
     shared.observe(Observation::Met { facts: &shared.facts(), others });
     let knows_history = shared.machine().knows_history_of(current);
-    let peers = &shared.replica.links.peers;
     let same =
         || others.iter().filter(|other| current.is_some() && other.formation == Some(current));
-    // Release 0.2.0 has no traits, and answers no probe.
-    let probed = same().filter(|it| peers.traits(it.node).is_some());
     if !knows_history
-        && let Some(member) = probed.max_by_key(|_| shared.replica.random_u64())
+        && let Some(member) = same().max_by_key(|_| shared.replica.random_u64())
         && let Some(report) = shared.probe((member.node, &member.placement), &[]).await
     {
         // Prefer the leader's report: a new member may not know the ancestry yet.
-        let from_leader = match report
-            .leader
-            .as_ref()
-            .filter(|(id, _)| *id != member.node && peers.traits(*id).is_some())
-        {
+        let from_leader = match report.leader.as_ref().filter(|(id, _)| *id != member.node) {
             Some((leader, placement)) => shared.probe((*leader, placement), &[]).await,
             None => None,
         };
-        shared.learn_history(&from_leader.filter(|it| !it.is_legacy()).unwrap_or(report).history());
+        shared.learn_history(&from_leader.unwrap_or(report).history);
     }
     shared.observers.upstream.add_known(same().map(|other| (other.node, other.placement.clone())));
 }

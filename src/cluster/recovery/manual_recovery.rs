@@ -100,8 +100,6 @@ pub enum KeptState {
     },
     /// No copy is in reach, so the cluster begins empty.
     Nothing,
-    /// A node of an earlier release has recovered, and does not say.
-    Unknown,
 }
 
 impl KeptState {
@@ -429,23 +427,11 @@ async fn forward(
     let peer = links.peer(node, placement);
     let address = placement.address;
     let call = Call::RecoverWithReport { is_dry_run: mode == RecoveryMode::DryRun };
-    let mut answer = links.call_unformed(&peer, &call, FORWARD_TIMEOUT).await;
-    // An earlier release declines that call.
-    if matches!(answer, Err(quorate_net::transport::Error::NoAnswer))
-        && mode == RecoveryMode::Execute
-    {
-        answer = links.call_unformed(&peer, &Call::Recover, FORWARD_TIMEOUT).await;
-    }
-    let cause = match answer {
+    let cause = match links.call_unformed(&peer, &call, FORWARD_TIMEOUT).await {
         Ok(Answer::RecoveryReport { json }) => match serde_json::from_str(&json) {
             Ok(recovery) => return Ok(recovery),
             Err(error) => error.to_string(),
         },
-        Ok(Answer::Recovered { before, formation, last, voters }) => {
-            let formation = Some(formation);
-            let state = KeptState::Unknown;
-            return Ok(RecoveryReport { before, formation, last, voters, address, state });
-        }
         Ok(Answer::Refused { reason }) => reason,
         Ok(_) | Err(_) => "no answer".to_owned(),
     };
@@ -455,16 +441,12 @@ async fn forward(
         .into())
 }
 
-/// Answers a forwarded recovery. `mode` is `None` for a caller that cannot read a report.
-pub(crate) async fn answer(shared: Arc<Recovery>, mode: Option<RecoveryMode>) -> Answer {
-    let recovery = match recover(&shared, mode.unwrap_or(RecoveryMode::Execute), false).await {
+/// Answers a forwarded recovery.
+pub(crate) async fn answer(shared: Arc<Recovery>, mode: RecoveryMode) -> Answer {
+    let recovery = match recover(&shared, mode, false).await {
         Ok(recovery) => recovery,
         Err(refusal) => return Answer::Refused { reason: refusal.to_string() },
     };
-    if mode.is_none() {
-        let Recovered { before, formation, last, voters } = recovery.into();
-        return Answer::Recovered { before, formation, last, voters };
-    }
     match serde_json::to_string(&recovery) {
         Ok(json) => Answer::RecoveryReport { json },
         Err(error) => Answer::Refused { reason: error.to_string() },

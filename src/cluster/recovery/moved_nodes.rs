@@ -47,7 +47,7 @@ pub(crate) async fn run(shared: Arc<Recovery>) {
     }
 }
 
-pub(super) async fn is_reachable(shared: &Recovery, node: NodeId) -> bool {
+async fn is_reachable(shared: &Recovery, node: NodeId) -> bool {
     let Some(placement) = shared.observers.placement_of(node) else {
         return false;
     };

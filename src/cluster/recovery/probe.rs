@@ -9,7 +9,7 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use quorate_base::ids::{FormationId, NodeId, Placement};
+use quorate_base::ids::{NodeId, Placement};
 use quorate_base::ordered::OrdMap;
 use quorate_disk::locks::Evidence;
 use quorate_raft::replica::peers::NodeTraits;
@@ -56,7 +56,7 @@ impl Recovery {
             let node = other.node;
             let placement = other.placement.clone();
             let report = self.probe((node, &placement), &suspects).await?;
-            self.complete_legacy(Peer { node, placement, report }, None).await
+            Some(Peer { node, placement, report })
         };
         let (replies, displaced) =
             join(join_all(asked.iter().map(ask)), self.displaced_among(&suspects)).await;
@@ -134,7 +134,6 @@ impl Recovery {
         };
         // Block engine restarts, so that the report cannot mix two formations.
         let _guard = replica.engines.hold().await;
-        let journal = self.newer_among(&records);
         let trace = replica.light_trace();
         let is_light = trace.is_some();
         records.extend(self.log_record().into_iter().chain(self.claim_record()).chain(trace));
@@ -163,7 +162,6 @@ impl Recovery {
             is_pinned: self.is_pinned(),
             dead,
             keeps_journals: recorder.is_some(),
-            journal: journal.map(|it| (it.formation().epoch, it.position.index)),
             records,
             ..Report::default()
         };
@@ -173,10 +171,10 @@ impl Recovery {
 
     /// Returns `true` if this node's cluster refuses to yield to another by rank.
     ///
-    /// That holds if a member has a data folder or runs release 0.2.0, unless the cluster is
-    /// provisional (it began while a seed was silent). `decision` has the exceptions: a cluster
-    /// that was replaced, and one that has only just begun. This is unrelated to
-    /// `SessionRole::Pinned`, which makes one node keep its copy.
+    /// That holds if a member has a data folder, or has yet to gossip whether it has one, unless
+    /// the cluster is provisional (it began while a seed was silent). `decision` has the
+    /// exceptions: a cluster that was replaced, and one that has only just begun. This is unrelated
+    /// to `SessionRole::Pinned`, which makes one node keep its copy.
     pub(crate) fn is_pinned(&self) -> bool {
         let ours = self.replica.links.history();
         let peers = &self.replica.links.peers;
@@ -213,10 +211,7 @@ impl Recovery {
 
     /// Returns the newest stored copy of this member's branch, if it is ahead of the member's log.
     pub(crate) async fn newer_copy(&self) -> Option<Record> {
-        self.newer_among(&self.replica.state.recorder.get()?.scan().await)
-    }
-
-    fn newer_among(&self, records: &[Record]) -> Option<Record> {
+        let records = self.replica.state.recorder.get()?.scan().await;
         let ours = self.log_record()?;
         let applied = self.replica.state.applied_index();
         let is_newer = |copy: &&Record| {
@@ -233,37 +228,6 @@ impl Recovery {
             }
         };
         newest(records.iter().filter(|it| it.is_stored()).filter(is_newer)).cloned()
-    }
-
-    /// Adds the records that release 0.3.0 does not send. With `next`, also requests the peer's
-    /// promise to follow that formation.
-    pub(super) async fn complete_legacy(
-        &self,
-        mut peer: Peer,
-        next: Option<FormationId>,
-    ) -> Option<Peer> {
-        let node = peer.node;
-        let links = &self.replica.links;
-        let report = &mut peer.report;
-        if !report.is_legacy() || report.leader.is_some() {
-            return Some(peer);
-        }
-        report.may_bootstrap = report.may_vote;
-        let Some(formation) = report.formation else {
-            let index = self.machine().discovery.stored.get(&node).copied();
-            report.records =
-                Vec::from_iter(index.map(|it| Record::legacy(node, 0, FormationId::NONE, it)));
-            return Some(peer);
-        };
-        let call = next.map_or(Call::Survey, |next| Call::Yield { to: self.replica.node, next });
-        let link = links.peer(node, &peer.placement);
-        let answer = links.call_in(formation, &link, &call, CALL_TIMEOUT).await.ok()?;
-        let Answer::Surveyed { last, is_led: false, .. } = answer else { return None };
-        let log = last.map(|it| Record::new(node, Kind::Log, report.history(), Position::at(it)));
-        let journal =
-            |(epoch, index)| Record::legacy(node, 0, FormationId { epoch, ..formation }, index);
-        report.records = log.into_iter().chain(report.journal.map(journal)).collect();
-        Some(peer)
     }
 
     /// Returns `true` if this machine's locks prove that `node` has died and lost its memory.
@@ -291,7 +255,7 @@ impl Recovery {
         confirmed > voters.len() / 2
     }
 
-    /// Probes one node. Returns `None` if it does not reply or runs release 0.2.0.
+    /// Probes one node. Returns `None` if it does not reply.
     pub(crate) async fn probe(
         &self,
         (node, placement): (NodeId, &Placement),

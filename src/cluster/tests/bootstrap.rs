@@ -85,7 +85,8 @@ async fn voters_that_gave_up_their_promise_are_asked_again_once_all_are_free() {
     // The last voter takes part in another bootstrap.
     let last = &others[1].consensus.shared;
     let rival = FormationId::first(7);
-    last.bootstrap_promise.promise(&last.replica, NodeId::from_random(77), rival);
+    let settings = *last.replica.state.settings.borrow();
+    last.bootstrap_promise.promise(&last.replica, NodeId::from_random(77), rival, settings);
     network.heal();
     until("the promise to expire", || {
         founder.consensus.shared.bootstrap_promise.holder().is_none()

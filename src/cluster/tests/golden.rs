@@ -93,7 +93,22 @@ fn check<T: serde::Serialize + serde::de::DeserializeOwned>(message: &T, hex: &s
     assert_eq!(encode(&quorate_base::codec::decode::<T>(&bytes).unwrap()), bytes);
 }
 
-/// The bytes are derived from the types of release 0.5.0, so nothing rewrites them.
+/// The indexes are those of 0.8.0. Each of these messages comes after a retired one.
+#[test]
+fn retired_messages_keep_their_places_and_are_not_decoded() {
+    check(&Call::Survey, "01 0c");
+    check(&Call::Describe { support: None }, "01 14 00");
+    check(&Call::RecoverWithReport { is_dry_run: true }, "01 20 01");
+    check(&Call::StoreState, "01 26");
+    check(&Answer::Described { json: String::new() }, "01 0d 00");
+    check(&Answer::RecoveryReport { json: String::new() }, "01 12 00");
+    check(&Answer::OutagePromised(None), "01 15 00");
+    for index in [0x08, 0x13, 0x19, 0x1d] {
+        assert!(quorate_base::codec::decode::<Call>(&[1, index, 0]).is_err());
+    }
+}
+
+/// These bytes are in stored logs and are read by 0.8.0, so nothing rewrites them.
 #[test]
 fn other_values_with_types_of_the_engine_match_the_golden_bytes() {
     const NODE: &str = "fb3412";
@@ -110,7 +125,6 @@ fn other_values_with_types_of_the_engine_match_the_golden_bytes() {
     check(&Call::PreVote(pre_vote.into()), "01 01 07fb3412 00 00 00");
     check(&Call::ReadIndex { node, vote: Some(vote) }, &format!("01 04 {NODE} 01{VOTE}"));
     check(&Call::AdvanceTerm { node, vote }, &format!("01 0a {NODE} {VOTE}"));
-    check(&Call::Lease { node, vote: Some(vote) }, &format!("01 13 {NODE} 01{VOTE}"));
     check(&Call::Quorum { vote, is_lost: true }, &format!("01 1a {VOTE} 01"));
 
     let changed = TransferLeaderError::VoteChanged { expected: vote, actual: vote };

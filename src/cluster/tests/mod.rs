@@ -213,7 +213,9 @@ async fn failed_bootstrap_attempts_do_not_leak_streams() {
     let stranger = NodeId::from_random(77);
     // More attempts than a link allows open streams.
     for _ in 0..80 {
-        let promised = shared.bootstrap_promise.promise(&shared.replica, stranger, elsewhere);
+        let settings = *shared.replica.state.settings.borrow();
+        let promised =
+            shared.bootstrap_promise.promise(&shared.replica, stranger, elsewhere, settings);
         assert!(matches!(promised, Answer::Done));
         let started = Instant::now();
         first.consensus.step_towards_cluster(&others, expect).await;

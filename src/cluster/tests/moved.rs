@@ -1,13 +1,10 @@
 //! Tests that a node which restarts on another host is not taken for dead because of the lock file
 //! that it has left on the old one.
 
-use quorate_data::command::Level;
-use quorate_data::keyspace::Keyspace;
 use quorate_disk::locks::{Evidence, MemoryHost};
 use quorate_disk::log::{SimDisk, Survival as PowerCut};
 
 use super::*;
-use crate::recovery::deaths;
 
 async fn durable_node(
     network: &MemoryNetwork,
@@ -50,10 +47,6 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     let session = moved.consensus.session().unwrap();
     until("a void lock", || neighbour.shared.replica.links.host.evidence(id) == Evidence::Unknown)
         .await;
-    // A neighbour running 0.2.0 would still report the node as dead.
-    for node in nodes.iter().filter(|it| it.consensus.with_state(Keyspace::level) < Level::V0_3) {
-        deaths::handle_report(&node.consensus.shared, session, true).await;
-    }
     write(&moved, "f", "w").await.unwrap();
     assert_eq!(moved.consensus.session(), Some(session));
 }

@@ -1,7 +1,8 @@
 //! The consensus messages between nodes: calls, answers, and the frames of forwarded batches and
 //! snapshots.
 //!
-//! Invariant: variants are never reordered, because the wire format encodes their index.
+//! Invariant: variants are never reordered, because the wire format encodes their index. One that
+//! is no longer used keeps its place, and holds [`Retired`].
 //!
 //! Entries and several calls hold openraft's own types, so each new version of openraft must keep
 //! their bytes. Vote requests and the replies to heartbeats have types of their own here, with the
@@ -34,6 +35,11 @@ use super::settings::AdoptedSettings;
 /// Marker frame: the follower may commit the next request's entries as soon as it has them.
 pub const COMMIT_NEXT: Bytes = Bytes::new();
 
+/// The payload of a message that no node sends. It has no values, so such a message cannot be
+/// decoded, and is declined like any unknown one.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Retired {}
+
 /// An RPC request between nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Call {
@@ -62,11 +68,7 @@ pub enum Call {
         session: Option<SessionId>,
         is_end: bool,
     },
-    /// Requests a promise to take part in this bootstrap and in no other.
-    Promise {
-        initiator: NodeId,
-        formation: FormationId,
-    },
+    Promise(Retired),
     /// Cancels a bootstrap and releases its promise.
     Withdraw {
         formation: FormationId,
@@ -103,11 +105,7 @@ pub enum Call {
         index: u64,
     },
     KillScript,
-    /// Handled like `ReadIndex`. Release 0.2.0 requests a lease this way, but is not granted one.
-    Lease {
-        node: NodeId,
-        vote: Option<Vote>,
-    },
+    Lease(Retired),
     /// Requests the peer's feature levels and configuration. Only a leader sets `support`.
     Describe {
         support: Option<Support>,
@@ -116,7 +114,8 @@ pub enum Call {
     Raise {
         level: Level,
     },
-    /// Like `Promise`, but the peer also adopts the initiator's settings.
+    /// Requests a promise to take part in this bootstrap and in no other. The peer also adopts the
+    /// initiator's settings.
     Bootstrap {
         initiator: NodeId,
         formation: FormationId,
@@ -132,11 +131,7 @@ pub enum Call {
     Return {
         node: NodeId,
     },
-    /// Asks the peer to continue from a journal on its machine. Only release 0.3.0 sends this.
-    ResumeLegacy {
-        next: FormationId,
-        beyond: (u64, u64),
-    },
+    ResumeFromJournal(Retired),
     /// Reports that the leader of `vote` has lost or regained its quorum.
     Quorum {
         vote: Vote,
@@ -153,13 +148,12 @@ pub enum Call {
         from: FormationId,
         next: FormationId,
     },
-    /// Forwards the operator's `recover` to the node with the newest copy.
-    Recover,
+    Recover(Retired),
     /// Asks which role the caller should take. Works across formations.
     Lookup(Lookup),
     /// Requires feature level 4.
     Light(LightCall),
-    /// Like `Recover`, but answered with a `RecoveryReport`.
+    /// Forwards the operator's `recover` to the node with the newest copy.
     RecoverWithReport {
         is_dry_run: bool,
     },
@@ -481,12 +475,7 @@ pub enum Answer {
     Clock {
         unix: Timestamp,
     },
-    /// A read index with a lease. Only release 0.2.0 sends this, in reply to `Lease`.
-    Leased {
-        index: u64,
-        at: Timestamp,
-        holds_for: Duration,
-    },
+    Leased(Retired),
     /// See `requests/features/members.rs`.
     Described {
         json: String,
@@ -495,14 +484,8 @@ pub enum Answer {
     Probed {
         json: String,
     },
-    /// No journal on this machine is ahead of the caller.
-    NothingMore,
-    Recovered {
-        before: FormationId,
-        formation: FormationId,
-        last: u64,
-        voters: usize,
-    },
+    NothingMore(Retired),
+    Recovered(Retired),
     Directed(Box<Directions>),
     /// See `cluster/recovery/manual_recovery.rs`.
     RecoveryReport {

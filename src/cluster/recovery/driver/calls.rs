@@ -85,10 +85,6 @@ pub(super) async fn ask_promises(
     let replica = &shared.replica;
     let call = Call::Resume { founder: (replica.node, replica.placement.clone()), from, next };
     let ask = async |mut other: Peer| {
-        if other.report.is_legacy() {
-            let follows = other.report.formation.is_some_and(|it| it.branch() == from.branch());
-            return shared.complete_legacy(other, follows.then_some(next)).await;
-        }
         let peer = replica.links.peer(other.node, &other.placement);
         let answer = replica.links.call_unformed(&peer, &call, probe::CALL_TIMEOUT).await;
         other.report = probe::parse_report(answer.ok()?)?;

@@ -203,7 +203,7 @@ impl Machine {
         let dead = view.dead().len();
         let voters = view.voters().len();
         let reason = format!("{dead} of {voters} voters were proven dead");
-        let surveyed = Some(view.others.keys().copied().chain([self.node]).collect());
+        let surveyed = view.others.keys().copied().chain([self.node]).collect();
         let grounds = Grounds::Deaths { surveyed, may_miss_writes: view.may_miss_writes() };
         self.begin_founding(context, Founding::new(Asker::FastPath, grounds, next, Some(reason)));
     }
@@ -230,18 +230,6 @@ impl Machine {
             // If a dead founder had begun, its other records show that.
             unasked.any(|node| record.kind != Kind::Promise || !is_dead(node))
         })
-    }
-
-    /// Continues from a journal for a survivor of release 0.3.0, which asks until `next` has begun.
-    pub(super) fn resume_for_legacy(&mut self, context: &mut EventContext<'_>, next: FormationId) {
-        if next.follows(context.facts.formation()) && !context.facts.has_leader() {
-            let reason = "the majority was proven dead, and had left a journal here".to_owned();
-            let grounds = Grounds::Deaths { surveyed: None, may_miss_writes: true };
-            self.begin_founding(
-                context,
-                Founding::new(Asker::FastPath, grounds, next, Some(reason)),
-            );
-        }
     }
 
     /// Continues without the other voter, unless that voter claims the formation first.

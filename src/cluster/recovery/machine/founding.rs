@@ -72,7 +72,7 @@ pub(crate) enum Asker {
 pub(crate) enum Grounds {
     /// The majority is dead. `surveyed` are the nodes that are known to be dead or to have promised.
     /// With `may_miss_writes`, its journals may have acknowledged writes that no survivor has.
-    Deaths { surveyed: Option<BTreeSet<NodeId>>, may_miss_writes: bool },
+    Deaths { surveyed: BTreeSet<NodeId>, may_miss_writes: bool },
     /// The slow path has found the newest copy. With `lease`, the store's head must be taken too.
     Copies { view: Box<View>, plan: Box<Plan>, lease: Option<Box<StoreRead>> },
     /// No state exists. Only one founder can create the store's head.
@@ -233,7 +233,7 @@ impl Machine {
             self.withdraw_own_promise(context);
             return Ok(Step::End(false));
         }
-        if surveyed.as_ref().is_some_and(|it| self.has_overlooked(context.facts, it, &scan)) {
+        if self.has_overlooked(context.facts, surveyed, &scan) {
             self.loss.is_left_to_slow_path = true;
             self.withdraw_own_promise(context);
             return Ok(Step::End(false));

@@ -85,8 +85,6 @@ pub(crate) enum Event {
     ResumeAsked { founder: (NodeId, Placement), from: FormationId, next: FormationId },
     /// A survivor of this formation wants to continue it as `next`.
     YieldAsked { to: NodeId, placement: Option<Placement>, next: FormationId, has_quorum: bool },
-    /// A survivor of release 0.3.0 has all promises, and wants this node to use a journal.
-    LegacyResumeAsked { next: FormationId },
     /// The operator or the bootstrap wants a founding. None may be running.
     FoundingAsked(Box<Founding>),
     /// The result of [`Action::Scan`].
@@ -217,7 +215,6 @@ impl Machine {
             Event::YieldAsked { to, placement, next, has_quorum } => {
                 self.answer_survivor(context, (to, placement), next, has_quorum);
             }
-            Event::LegacyResumeAsked { next } => self.resume_for_legacy(context, next),
             Event::FoundingAsked(founding) => self.begin_founding(context, *founding),
             Event::Scanned(scan) => {
                 self.advance(context, |it, context, of| it.scanned(context, of, *scan))

@@ -255,13 +255,13 @@ impl Machine {
         age: Duration,
     ) {
         let facts = context.facts;
-        let ours = view.local.report.history();
+        let ours = &view.local.report.history;
         let formation = cluster.formation;
         // An empty node joins through `formation::step` instead.
         if formation == ours.formation || !facts.has_entries && !self.has_left(formation) {
             return;
         }
-        let is_obsolete = facts.is_durable && facts.has_entries && cluster.replaces(&ours);
+        let is_obsolete = facts.is_durable && facts.has_entries && cluster.replaces(ours);
         // A formation that still has a leader has not ended by itself.
         if is_obsolete
             && !facts.store.is_attached
@@ -270,7 +270,7 @@ impl Machine {
             return self.stop_as_obsolete(context, formation);
         }
         // A node without a session has served no client.
-        let yields_soon = cluster.outranks(&ours) || facts.has_leader() || !facts.is_current;
+        let yields_soon = cluster.outranks(ours) || facts.has_leader() || !facts.is_current;
         if age < if yields_soon { YIELD_DELAY } else { timeouts::SILENCE_TIMEOUT } {
             return;
         }
@@ -280,7 +280,8 @@ impl Machine {
         // Yielding erases this node's votes, so the other leader must first confirm that this node
         // is not among its members.
         if let leader @ Some(_) = leaders.next() {
-            let request = Move { from: ours, to: cluster, leader, index: 0, settings: None };
+            let request =
+                Move { from: ours.clone(), to: cluster, leader, index: 0, settings: None };
             context.actions.push(Action::AskAdmission(Box::new(request)));
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_data::command::entry::Ticket;
-use quorate_raft::replica::history::{Fork, History, Origin};
+use quorate_raft::replica::history::{History, Origin};
 use quorate_raft::replica::record::{Kind, Record};
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ pub struct Report {
     /// Where the node is going, if it has left a state and awaits the next one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) destination: Option<Destination>,
-    /// The formations that the node left most recently. Read by release 0.3.0.
+    /// The formations that the node left most recently.
     pub(crate) left: Vec<FormationId>,
     /// The node's leader, if it has a quorum.
     pub leader: Option<(NodeId, Placement)>,
@@ -36,17 +36,12 @@ pub struct Report {
     pub(crate) may_vote: bool,
     /// Whether the node's cluster refuses to yield by rank; see `Recovery::is_pinned`.
     pub(crate) is_pinned: bool,
-    /// The last fork of the node's history. Read by release 0.3.0.
-    pub(crate) fork: Option<Fork>,
     /// The suspects that the node can prove dead. If it is light or moving, it adds its own.
     pub(crate) dead: Vec<NodeId>,
     pub(crate) keeps_journals: bool,
-    /// Epoch and last index of the newest journal of a dead process. Read by release 0.3.0.
-    pub(crate) journal: Option<(u64, u64)>,
     /// Whether the node could dial the `call_back` address.
     pub has_called_back: bool,
-    /// Release 0.3.0 sends neither this field nor the following ones.
-    pub(crate) history: Option<History>,
+    pub(crate) history: History,
     /// The node's own copy and promises, and the records on its machine.
     #[serde(default)]
     pub(crate) records: Vec<Record>,
@@ -84,20 +79,6 @@ pub struct Report {
     pub(crate) arrivals: Vec<Arrival>,
 }
 
-impl Report {
-    /// Returns `true` if the report is from release 0.3.0, which sends no records.
-    pub(crate) const fn is_legacy(&self) -> bool {
-        self.history.is_none()
-    }
-
-    pub(crate) fn history(&self) -> History {
-        self.history.clone().unwrap_or_else(|| History {
-            forks: self.fork.into_iter().collect(),
-            ..History::new(self.formation.unwrap_or_default(), Origin::Unknown)
-        })
-    }
-}
-
 impl Machine {
     /// Completes this node's report. `found` has what only its files, its log and its links show.
     pub(crate) fn report(&self, facts: &Facts, mut found: Report) -> Report {
@@ -116,8 +97,7 @@ impl Machine {
             left: self.last_left(),
             is_current: facts.is_current,
             may_vote: self.policy.may_vote,
-            fork: history.forks.last().copied(),
-            history: Some(history.clone()),
+            history: history.clone(),
             may_bootstrap: self.discovery.may_bootstrap,
             is_new: began_empty
                 && self.discovery.keeps_journals

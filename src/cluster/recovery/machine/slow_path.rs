@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use quorate_base::ids::{FormationId, NodeId};
+use quorate_base::ids::FormationId;
 use quorate_base::time::timeouts;
 use quorate_raft::replica::record::{Kind, Record};
 use rand::Rng;
@@ -105,14 +105,12 @@ impl Machine {
         self.slow_path.yielding == Some(formation)
     }
 
-    /// Returns `true` if this node may support a bootstrap by the node `founder`.
+    /// Returns `true` if this node may support a bootstrap.
     ///
     /// It may not while it waits for an existing state or resumes from one, because an empty
-    /// cluster would compete with that state. The owner of the newest copy is exempt, because
-    /// release 0.3.0 resumes from a stored copy by way of a bootstrap.
-    pub(crate) fn allows_bootstrap(&self, founder: NodeId) -> bool {
+    /// cluster would compete with that state.
+    pub(crate) fn allows_bootstrap(&self) -> bool {
         match self.verdict() {
-            Some(Verdict::Wait(Wait::Owner { node, .. })) => *node == founder,
             Some(Verdict::Wait(_) | Verdict::Resume(_)) => false,
             Some(Verdict::Serve | Verdict::Join(_) | Verdict::Bootstrap) | None => true,
         }
@@ -242,7 +240,7 @@ impl Machine {
             "a node with a leader must not begin another cluster"
         );
         let age = self.slow_path.set_verdict(context.now, &verdict);
-        let ours = view.local.report.history();
+        let ours = &view.local.report.history;
         let has_met_fleet = matches!(&verdict, Verdict::Join(other) if !other.is_provisional() && other.formation != ours.formation);
         // A probe without an answer does not show that the fleet has gone.
         if has_met_fleet || view.others.len() == asked {

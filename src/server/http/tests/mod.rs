@@ -165,7 +165,7 @@ fn recover() -> RecoverFn {
             let before = FormationId::first(7);
             let formation = Some(before.next(8));
             let address = ([10, 0, 0, 1], 7370).into();
-            let state = KeptState::Unknown;
+            let state = KeptState::Copy { keys: 4, age: Duration::ZERO, missing: 0 };
             Ok(RecoveryReport { before, formation, last: 17, voters: 3, address, state })
         })
     })

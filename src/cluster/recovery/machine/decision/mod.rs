@@ -152,7 +152,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
             return verdict;
         }
     }
-    serving.map_or(Verdict::Bootstrap, |cluster| Verdict::Join(cluster.history()))
+    serving.map_or(Verdict::Bootstrap, |cluster| Verdict::Join(cluster.history.clone()))
 }
 
 /// Applies `decide` to the first process of a cluster that exists only on this machine. Returns
@@ -163,13 +163,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
 pub fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, String> {
     // A record without a state must not favour a lineage, since no newer copy of it can turn up.
     records.retain(Record::is_stored);
-    let report = Report {
-        history: Some(History::default()),
-        records,
-        may_vote: true,
-        may_bootstrap: true,
-        ..Report::default()
-    };
+    let report = Report { records, may_vote: true, may_bootstrap: true, ..Report::default() };
     // The node does not exist yet. Its id and address only matter among several nodes.
     let placement = Placement::new("", SocketAddr::from(([0, 0, 0, 0], 0)));
     let view = View {
@@ -195,9 +189,9 @@ pub fn decide_alone(mut records: Vec<Record>) -> Result<Option<Record>, String> 
 /// or its own is provisional and a better copy has turned up.
 fn decide_with_leader(view: &View) -> Verdict {
     let ours = &view.local.report;
-    let history = view.local.report.history();
+    let history = &view.local.report.history;
     if let Some(other) = view.serving().filter(|other| prevails(other, ours)) {
-        return Verdict::Join(other.history());
+        return Verdict::Join(other.history.clone());
     }
     let has_better = |peer: &&Peer| {
         peer.report.formation != ours.formation && peer.copies().any(|it| view.beats(it, ours))
@@ -212,15 +206,15 @@ fn decide_with_leader(view: &View) -> Verdict {
 
 /// Returns whether `other` yields to `one`, when both have a leader.
 fn prevails(one: &Report, other: &Report) -> bool {
-    let first = one.history();
-    let second = other.history();
-    let is_replaced = first.replaces(&second) || second.replaces(&first);
+    let first = &one.history;
+    let second = &other.history;
+    let is_replaced = first.replaces(second) || second.replaces(first);
     if one.formation == other.formation {
         false
-    } else if !is_replaced && (one.resists(&second) || other.resists(&first)) {
-        !other.resists(&first)
+    } else if !is_replaced && (one.resists(second) || other.resists(first)) {
+        !other.resists(first)
     } else {
-        first.outranks(&second)
+        first.outranks(second)
     }
 }
 
@@ -362,8 +356,8 @@ impl Report {
     /// A new cluster may have begun empty only because the machines with the state were down. So
     /// it yields to an earlier lineage even if it is pinned, or that state would become conflicts.
     fn resists(&self, other: &History) -> bool {
-        let ours = self.history();
-        let is_earlier = other.formation.lineage != ours.formation.lineage && other.outranks(&ours);
+        let ours = &self.history;
+        let is_earlier = other.formation.lineage != ours.formation.lineage && other.outranks(ours);
         self.is_pinned && !(self.is_new && is_earlier)
     }
 }
@@ -426,7 +420,7 @@ impl View {
             report.destination.as_ref().filter(|it| {
                 is_related(&it.formation)
                     || report.left.iter().any(is_related)
-                    || !base.history.outranks(&report.history())
+                    || !base.history.outranks(&report.history)
             })
         });
         destinations.collect()
@@ -441,24 +435,24 @@ impl View {
     /// Returns `true` if this node may join `history`. A pinned node leaves its branch only for a
     /// history that replaces it.
     fn may_enter(&self, history: &History) -> bool {
-        let ours = self.local.report.history();
+        let ours = &self.local.report.history;
         !self.local.report.is_pinned
             || history.formation.branch() == ours.formation.branch()
-            || history.replaces(&ours)
+            || history.replaces(ours)
     }
 
     /// Returns a member's report of the highest-ranked cluster that has a leader.
     fn serving(&self) -> Option<&Report> {
         let reports = self.others.iter().map(|it| &it.report);
         let ours = &self.local.report;
-        let may_join = |it: &Report| self.may_enter(&it.history()) || !ours.resists(&it.history());
+        let may_join = |it: &Report| self.may_enter(&it.history) || !ours.resists(&it.history);
         let serving = reports.filter(|it| it.leader.is_some() && may_join(it));
         serving.reduce(|best, it| if prevails(it, best) { it } else { best })
     }
 
     /// Returns whether a cluster with a leader has to yield to a copy without one.
     fn beats(&self, copy: &Record, cluster: &Report) -> bool {
-        let history = cluster.history();
+        let history = &cluster.history;
         let may_yield = match history.origin {
             Origin::Provisional => true,
             // A cluster that has served for long has the newer data. The copy is merged into it.
@@ -466,8 +460,7 @@ impl View {
             Origin::Unknown => false,
         };
         let is_related = copy.formation().lineage == history.formation.lineage;
-        copy.history.replaces(&history)
-            || may_yield && !is_related && copy.history.outranks(&history)
+        copy.history.replaces(history) || may_yield && !is_related && copy.history.outranks(history)
     }
 
     /// Returns `true` if a member of `cluster` has come from the lineage of `record`.
@@ -477,7 +470,7 @@ impl View {
     fn has_moved_to(&self, cluster: &Report, record: &Record) -> bool {
         let lineage = record.formation().lineage;
         let members = self.others.iter().filter(|it| it.report.formation == cluster.formation);
-        cluster.history().formation.lineage != lineage
+        cluster.history.formation.lineage != lineage
             && members.flat_map(|it| &it.report.left).any(|left| left.lineage == lineage)
     }
 

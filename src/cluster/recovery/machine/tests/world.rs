@@ -455,9 +455,7 @@ impl World {
         let allows = |other: &usize| {
             let machine = &self.processes[*other].machine;
             let facts = self.facts(*other);
-            !facts.is_member
-                && !machine.has_left_state(&facts)
-                && machine.allows_bootstrap(founder.id.0)
+            !facts.is_member && !machine.has_left_state(&facts) && machine.allows_bootstrap()
         };
         let asked = self.select(|it| self.reaches(number, it.number));
         if founder.machine.discovery.is_settled

@@ -31,7 +31,6 @@ fn stored(node: u8, (term, index): (u64, u64), voters: &[u8]) -> Record {
 
 fn peer(number: u8, records: &[Record]) -> Peer {
     let report = Report {
-        history: Some(History::default()),
         records: records.to_vec(),
         may_vote: true,
         may_bootstrap: true,
@@ -49,14 +48,14 @@ fn survivor(number: u8, index: u64, voters: &[u8]) -> Peer {
     let log = Record { kind: Kind::Log, is_dead: false, ..stored(number, (1, index), voters) };
     let mut peer = peer(number, &[log]);
     peer.report.is_current = true;
-    (peer.report.formation, peer.report.history) = (Some(fleet().formation), Some(fleet()));
+    (peer.report.formation, peer.report.history) = (Some(fleet().formation), fleet());
     peer
 }
 
 fn leader(number: u8, history: &History) -> Peer {
     let mut peer = survivor(number, 1_000, &[number]);
     peer.report.records[0].history = history.clone();
-    (peer.report.formation, peer.report.history) = (Some(history.formation), Some(history.clone()));
+    (peer.report.formation, peer.report.history) = (Some(history.formation), history.clone());
     peer.report.leader = Some(node_at(number));
     peer
 }
@@ -66,7 +65,7 @@ fn moving(number: u8, voters: &[u8], formation: FormationId, member: u8) -> Peer
     let former = Record { kind: Kind::Memory, is_dead: false, ..stored(number, (1, 10), voters) };
     let mut peer = peer(number, &[former]);
     peer.report.entering = Some(formation);
-    peer.report.history = Some(History::new(formation, Origin::Established));
+    peer.report.history = History::new(formation, Origin::Established);
     peer.report.left = vec![fleet().formation];
     peer.report.destination = Some(Destination { formation, members: vec![node_at(member)] });
     peer
