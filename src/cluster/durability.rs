@@ -184,22 +184,23 @@ impl Consensus {
             outcome = self.await_durable(since) => outcome,
             never = find_target => never,
         };
-        let why = match &outcome {
-            Err(DurableError::NotStored(why)) => why,
+        match outcome {
+            Err(DurableError::NotStored(_)) => {}
             Err(DurableError::Unconfirmed) => return Some(outcome),
             Ok(()) | Err(DurableError::NoStore) => return Some(Ok(())),
-        };
+        }
         if target.is_none() {
             target = self.committed_index().await;
         }
         let Some(index) = target else { return Some(outcome) };
         while self.serving_formation() == formation {
-            let is_slow = || !store.is_failing() && !store.is_old_failure(why);
-            match store.has_stored((formation, index)).await {
-                Ok(true) => return Some(Ok(())),
-                Ok(false) if is_slow() => sleep(UPLOAD_CHECK_INTERVAL).await,
-                Ok(false) | Err(_) => return Some(outcome),
+            if store.has_stored((formation, index)).await {
+                return Some(Ok(()));
             }
+            if store.is_failing() {
+                return Some(outcome);
+            }
+            sleep(UPLOAD_CHECK_INTERVAL).await;
         }
         None
     }

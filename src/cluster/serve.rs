@@ -153,8 +153,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
-        Call::Permit(request) => shared.store.answer_permit(*request, false),
-        Call::PermitWithState(request) => shared.store.answer_permit(*request, true),
+        Call::PermitWithState(request) => shared.store.answer_permit(*request),
         Call::Secure { may_forward } => {
             Answer::Secured(shared.store.secure(formation, may_forward).boxed().await)
         }

@@ -135,15 +135,15 @@ pub(crate) async fn run(store: &FleetStore) {
             store.notes.lock().refusal = None;
         }
         let Some(request) = request.filter(|it| Some(it.tenure) == tenure) else { continue };
-        if request.demand == Some(LeaseDemand::default()) {
+        if request.demand == LeaseDemand::default() {
             // The asker only shows that it is alive.
             store.notes.lock().refusal = None;
             continue;
         }
         holder.predecessors.clone_from(&store.notes.lock().predecessors);
         late.retain(|(_, at)| at.elapsed() < RETRY_DELAY);
-        let has_players = request.demand.is_some_and(|it| it.arrivals != Arrivals::None)
-            && store.usage() < Need::NewPlayers;
+        let has_players =
+            request.demand.arrivals != Arrivals::None && store.usage() < Need::NewPlayers;
         let answer = if !store.is_alone() {
             Err("only a single process can hand over through the store")
         } else if !has_players && late.iter().any(|(node, _)| *node == request.node) {

@@ -53,11 +53,11 @@ pub(super) struct Request {
     pub(super) tenure: FormationId,
     pub(super) host: String,
     pub(super) instance: Instance,
-    /// Whether the asker has had the lease before.
+    /// The opposite of [`LeaseDemand::is_new`]. It is not read, but 0.8.0 expects the field.
     pub(super) is_return: bool,
-    /// Stored behind the other fields. Release 0.6 neither writes nor reads it.
+    /// Encoded on its own, behind the other fields.
     #[serde(skip)]
-    pub(super) demand: Option<LeaseDemand>,
+    pub(super) demand: LeaseDemand,
 }
 
 /// Why a process wants the lease. The default is no reason.
@@ -101,7 +101,7 @@ pub(super) struct Holder {
 impl Holder {
     /// Grants `request` if its need is greater than `own`, or returns why the lease stays here.
     pub(super) fn judge(&self, request: &Request, own: Need) -> Result<(), &'static str> {
-        let demand = request.demand.map_or_else(|| self.legacy_demand(request), Ok)?;
+        let demand = request.demand;
         let need = match demand.arrivals {
             _ if demand.is_new && self.is_other_deployment(request) => Need::Deploy,
             Arrivals::Repeated => Need::NewPlayers,
@@ -112,15 +112,6 @@ impl Holder {
         };
         let why = if demand.is_new { "it is no new deployment" } else { "players arrive at both" };
         (need > own).then_some(()).ok_or(why)
-    }
-
-    /// Interprets a request of release 0.6, which does not know who owns the store.
-    fn legacy_demand(&self, request: &Request) -> Result<LeaseDemand, &'static str> {
-        if request.instance.service != self.instance.service {
-            return Err("it belongs to another service, or runs on a developer's machine");
-        }
-        let arrivals = if request.is_return { Arrivals::Repeated } else { Arrivals::None };
-        Ok(LeaseDemand { is_server: false, is_new: !request.is_return, arrivals })
     }
 
     /// Where a platform names no deployment, the host name stands for it.
@@ -148,7 +139,7 @@ mod tests {
             host: host.to_owned(),
             instance: Instance { service: None, deployment },
             is_return: !demand.is_new,
-            demand: Some(demand),
+            demand,
         }
     }
 
@@ -180,13 +171,5 @@ mod tests {
     fn without_names_a_predecessors_host_is_no_deploy() {
         let grants = |host| holder(None).judge(&request(host, None, NEW), Need::Players).is_ok();
         assert_eq!(["old", "new", "own"].map(grants), [false, true, true]);
-    }
-
-    #[test]
-    fn the_last_release_gets_the_lease_only_within_its_service() {
-        let mut legacy = Request { demand: None, ..request("new", None, NEW) };
-        assert_eq!(holder(None).judge(&legacy, Need::NewPlayers), Ok(()));
-        legacy.instance.service = Some(7);
-        assert!(holder(None).judge(&legacy, Need::None).is_err());
     }
 }

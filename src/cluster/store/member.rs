@@ -4,8 +4,7 @@
 //! A leader may serve only until its last renewal of the lease runs out. That time is its *permit*.
 //! Each replica regularly asks the leader for the rest of it, so that a new leader can serve at
 //! once. The same call tells the leader which store the replica is configured with, and its ticket
-//! (see `outage.rs`). Invariant: the call is sent only at feature level 5, at which every member
-//! understands it.
+//! (see `outage.rs`).
 //!
 //! # An orderly stop
 //!
@@ -29,7 +28,6 @@ use std::time::Duration;
 
 use quorate_base::time::{beat, timeouts};
 use quorate_data::command::Level;
-use quorate_net::transport;
 use quorate_raft::replica::wire::{
     Answer, Call, PermitReply, PermitRequest, StoreFailure, StoreState,
 };
@@ -65,8 +63,8 @@ impl FleetStore {
         })
     }
 
-    /// Gives a replica the rest of this leader's permit, and the store's state if it `reads_state`.
-    pub(crate) fn answer_permit(&self, request: PermitRequest, reads_state: bool) -> Answer {
+    /// Gives a replica the rest of this leader's permit, and the store's state.
+    pub(crate) fn answer_permit(&self, request: PermitRequest) -> Answer {
         if !self.replica.is_leader() {
             return Answer::NotLeader { leader: self.requests.observers.leader() };
         }
@@ -101,31 +99,20 @@ impl FleetStore {
         notes.is_forced |= request.is_forced;
         notes.members.retain(|_, it| it.1.elapsed() < REQUEST_TTL);
         notes.members.insert(request.ticket.node, (request, Instant::now()));
-        match reads_state {
-            true => Answer::PermitWithState(Box::new((reply, state))),
-            false => Answer::Permit(Box::new(reply)),
-        }
+        Answer::PermitWithState(Box::new((reply, state)))
     }
 
     async fn call_for_permit(&self, request: PermitRequest) -> Option<(PermitReply, StoreState)> {
         let links = &self.replica.links;
         let answer = if self.replica.is_leader() {
-            self.answer_permit(request, true)
+            self.answer_permit(request)
         } else {
             let leader = self.requests.observers.leader();
             let (leader, placement) = leader.filter(|(id, _)| *id != self.replica.node)?;
             let peer = links.peer(leader, &placement);
-            let send = async |call| links.call(&peer, &call, timeouts::RESPONSE_TIMEOUT).await;
-            match send(Call::PermitWithState(Box::new(request.clone()))).await {
-                Err(transport::Error::NoAnswer) => send(Call::Permit(Box::new(request))).await,
-                answer => answer,
-            }
-            .ok()?
+            let call = Call::PermitWithState(Box::new(request));
+            links.call(&peer, &call, timeouts::RESPONSE_TIMEOUT).await.ok()?
         };
-        if let Answer::Permit(reply) = answer {
-            let state = super::old_leader::state_of(&reply);
-            return Some((*reply, state));
-        }
         if let Answer::PermitWithState(both) = answer { Some(*both) } else { None }
     }
 

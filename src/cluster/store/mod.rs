@@ -115,7 +115,6 @@ pub(super) mod head;
 pub(super) mod leadership;
 pub(super) mod lone_holder;
 pub(super) mod member;
-mod old_leader;
 pub(super) mod options;
 pub(super) mod outage;
 pub(super) mod owners;

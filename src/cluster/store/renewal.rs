@@ -74,7 +74,7 @@ use super::{LAPSE_TIME, PERMIT_LOW, PERMIT_TIME, upload};
 const UPLOAD_GRACE: Duration = timeouts::RETRY_INTERVAL;
 /// How long the last node waits for a snapshot that only makes the next start quicker.
 const SNAPSHOT_GRACE: Duration = timeouts::SILENCE_TIMEOUT;
-pub(super) const NO_SNAPSHOT_YET: &str = "its first snapshot is not stored yet";
+const NO_SNAPSHOT_YET: &str = "its first snapshot is not stored yet";
 const FOREIGN: &str = "its object `head` was written with another secret. Give each fleet its own prefix; if this one has, delete that object";
 
 struct Renewal<'a> {

@@ -44,9 +44,13 @@ pub(crate) enum Waiting {
     KeepsOut(String),
 }
 
+fn encode(request: &Request) -> Vec<u8> {
+    [codec::encode(request), codec::encode(&request.demand)].concat()
+}
+
 fn decode(plain: &[u8]) -> Option<Request> {
     let (request, left) = codec::decode_prefix::<Request>(plain).ok()?;
-    let demand = codec::decode_prefix(&plain[plain.len() - left..]).ok().map(|(demand, _)| demand);
+    let (demand, _) = codec::decode_prefix(&plain[plain.len() - left..]).ok()?;
     Some(Request { demand, ..request })
 }
 
@@ -223,10 +227,9 @@ impl Asker {
             host,
             instance,
             is_return: !demand.is_new,
-            demand: Some(demand),
+            demand,
         };
-        let encoded = [codec::encode(&request), codec::encode(&demand)].concat();
-        remote.write_note(NAME, &encoded).await
+        remote.write_note(NAME, &encode(&request)).await
     }
 }
 
@@ -237,19 +240,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_read_with_its_demand_or_as_the_last_release_writes_it() {
-        let legacy = Request {
+    fn a_request_is_read_only_with_its_demand() {
+        let request = Request {
             node: NodeId::from_random(1),
             counter: 2,
             tenure: FormationId::NONE,
             host: "host".to_owned(),
             instance: Instance::default(),
             is_return: false,
-            demand: None,
+            demand: LeaseDemand { is_new: true, ..LeaseDemand::default() },
         };
-        assert_eq!(decode(&codec::encode(&legacy)).as_ref(), Some(&legacy));
-        let demand = LeaseDemand { is_new: true, ..LeaseDemand::default() };
-        let bytes = [codec::encode(&legacy), codec::encode(&demand)].concat();
-        assert_eq!(decode(&bytes), Some(Request { demand: Some(demand), ..legacy }));
+        assert_eq!(decode(&codec::encode(&request)), None);
+        assert_eq!(decode(&encode(&request)), Some(request));
     }
 }

@@ -9,8 +9,6 @@ use std::sync::Arc;
 
 use quorate_base::ids::FormationId;
 use quorate_base::time::{beat, timeouts};
-use quorate_disk::object_store::Error;
-use quorate_net::transport;
 use quorate_raft::replica::wire::{Answer, Call, FailureKind, StoreFailure, StoreState, Stored};
 use tokio::time::Instant;
 
@@ -95,8 +93,7 @@ impl FleetStore {
     ///
     /// Two nodes that name different stores refuse each other in the handshake, so a preview cannot
     /// meet production at a reused address. A node that is no member names its setting, and if its
-    /// seed has another store, it neither begins a cluster nor takes a head. Release 0.7.0 names no
-    /// store, and is not refused.
+    /// seed has another store, it neither begins a cluster nor takes a head.
     pub(super) fn name_in_handshakes(&self) {
         let replica = &self.replica;
         let is_light = replica.state.is_light();
@@ -122,30 +119,21 @@ impl FleetStore {
             return;
         }
         let timeout = timeouts::RESPONSE_TIMEOUT;
-        match replica.links.call_unformed(&attachment.gateway, &Call::StoreState, timeout).await {
-            Ok(Answer::StoreState(answer)) => {
-                let (address, state) = *answer;
-                self.notes.lock().gateways_address = address;
-                self.notes.lock().has_heard_gateway = true;
-                self.adopt_state(state);
-            }
-            Err(transport::Error::NoAnswer) => {
-                self.notes.lock().gateways_address = None;
-                self.adopt_state(StoreState { stored: Stored::Untold, ..StoreState::default() });
-            }
-            Ok(_) | Err(_) => {}
+        let answer =
+            replica.links.call_unformed(&attachment.gateway, &Call::StoreState, timeout).await;
+        if let Ok(Answer::StoreState(answer)) = answer {
+            let (address, state) = *answer;
+            self.notes.lock().gateways_address = address;
+            self.notes.lock().has_heard_gateway = true;
+            self.adopt_state(state);
         }
         *asked_at = Some(Instant::now());
     }
 
     /// Returns whether a start from the store would have `target`.
-    pub(crate) async fn has_stored(&self, target: Target) -> Result<bool, Error> {
+    pub(crate) async fn has_stored(&self, target: Target) -> bool {
         self.ask_gateway().await;
-        let stored = self.notes.lock().state.stored;
-        if stored == Stored::Untold && !self.replica.is_leader() {
-            return Ok(self.read_stored().await?.has(target));
-        }
-        Ok(stored.has(target))
+        self.notes.lock().state.stored.has(target)
     }
 }
 

@@ -353,7 +353,7 @@ async fn replace(
     Ok(())
 }
 
-pub(super) fn not_pruned(error: &Error) -> StoreFailure {
+fn not_pruned(error: &Error) -> StoreFailure {
     StoreFailure::new(
         FailureKind::NotPruned,
         format_args!("old objects cannot be removed: {error}"),

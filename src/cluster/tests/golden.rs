@@ -103,7 +103,7 @@ fn retired_messages_keep_their_places_and_are_not_decoded() {
     check(&Answer::Described { json: String::new() }, "01 0d 00");
     check(&Answer::RecoveryReport { json: String::new() }, "01 12 00");
     check(&Answer::OutagePromised(None), "01 15 00");
-    for index in [0x08, 0x13, 0x19, 0x1d] {
+    for index in [0x08, 0x13, 0x19, 0x1d, 0x22] {
         assert!(quorate_base::codec::decode::<Call>(&[1, index, 0]).is_err());
     }
 }

@@ -159,8 +159,7 @@ pub enum Call {
     },
     /// Asks what ended sessions owned; see `session_ends.rs`.
     SessionEnds(SessionEndQuery),
-    /// Asks the leader for the rest of its permit. Only with a store; see `cluster/store/member.rs`.
-    Permit(Box<PermitRequest>),
+    Permit(Retired),
     /// Asks for a promise not to take the store's head. Only with a store; see
     /// `cluster/store/outage.rs`.
     OutagePromise {
@@ -168,13 +167,14 @@ pub enum Call {
         waived: Option<Ticket>,
     },
     /// Waits until all that is committed would survive the loss of a machine; see
-    /// `cluster/store/upload_on_demand.rs`. Releases up to 0.6 decline it.
+    /// `cluster/store/upload_on_demand.rs`.
     Secure {
         may_forward: bool,
     },
-    /// Like `Permit`, but the answer also has the store's state. Releases up to 0.7 decline it.
+    /// Asks the leader for the rest of its permit, and the store's state. Only with a store; see
+    /// `cluster/store/member.rs`.
     PermitWithState(Box<PermitRequest>),
-    /// Asks a gateway for the store's state. Releases up to 0.7 decline it.
+    /// Asks a gateway for the store's state.
     StoreState,
 }
 
@@ -197,7 +197,7 @@ pub enum Stored {
     Unconfirmed,
     /// Up to this index of this formation.
     UpTo(FormationId, u64),
-    /// The leader or the gateway is of a release that does not tell.
+    /// Counts as `Unconfirmed`. Only 0.8.0 sends it, if its last leader was of an older release.
     Untold,
 }
 
@@ -350,7 +350,7 @@ pub struct PermitReply {
     pub left: Duration,
     /// Whether the state's ticket list has a ticket of the caller.
     pub is_listed: bool,
-    /// This and `failure` repeat the [`StoreState`] for releases up to 0.7.
+    /// This and `failure` repeat the [`StoreState`]. They are not read, but 0.8.0 expects them.
     pub complete_at: Option<Timestamp>,
     pub failure: Option<String>,
     /// Whether the leader is storing the cluster's first snapshot.
@@ -492,7 +492,7 @@ pub enum Answer {
         json: String,
     },
     SessionEnds(Vec<SessionEnd>),
-    Permit(Box<PermitReply>),
+    Permit(Retired),
     /// The process's present ticket, or `None` if it gives no outage promise.
     OutagePromised(Option<Ticket>),
     Secured(Durability),
