@@ -1,5 +1,4 @@
-//! Encodes and encrypts the small control objects in the object store, in a way that earlier
-//! releases can read.
+//! Encodes and encrypts the small control objects in the object store.
 //!
 //! The most important one is the *head*, which holds the lease and names the stored snapshot and
 //! log entries (the *chain*). Any of the cluster's secrets decrypts these objects.
@@ -16,13 +15,8 @@
 //! which makes the whole current copy readable with the new secret. So the old secret must not be
 //! dropped while the store is failing. States in the history from before the change still need it.
 //!
-//! Invariant: release 0.5.0 reads every head. It ignores what follows a chain's key, and drops that
-//! when it writes. What remains is the same chain without its inline entries. Release 0.6.0 does
-//! the same with what follows an `Extension`, and 0.7.0 with the mark.
-//!
-//! A rollback to 0.5.0 would thus lose the inline entries. So a head gets none until a day after
-//! that release has last written it. A fleet that begins with a new store gets them at once, and so
-//! does one whose URL sets `store_loss`, because 0.5.0 refuses such a URL.
+//! Invariant: the head of every release can be read. That of 0.5.0 ends each chain with its key,
+//! that of 0.6.0 with the `Extension`, and that of 0.7.0 has no mark.
 
 use bytes::Bytes;
 use quorate_base::codec;

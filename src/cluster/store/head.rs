@@ -83,10 +83,11 @@ pub struct Chain {
     pub(crate) extension: Extension,
 }
 
-/// The part of a chain that release 0.5.0 does not know.
+/// The part of a chain that is stored behind its key. A head of release 0.5.0 has none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Extension {
-    /// Since when that release has not written the head.
+    /// Not read. Each upload sets it to zero, because 0.8.0 keeps no entries inline until a day
+    /// after this time.
     pub(crate) since: Option<Timestamp>,
     /// When the snapshot was taken.
     pub(crate) began_at: Timestamp,

@@ -73,11 +73,4 @@ impl StoreOptions {
     pub(super) fn audit_interval(self) -> Duration {
         self.loss() * 30
     }
-
-    /// Returns for how long only later releases than 0.5.0 must have written the head, before it
-    /// carries entries. That release would not see them, so this keeps a rollback free of loss. It
-    /// refuses a URL that sets the loss.
-    pub(super) const fn rollback_time(self) -> Duration {
-        if self.loss.is_some() { Duration::ZERO } else { DAY }
-    }
 }

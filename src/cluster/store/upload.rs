@@ -45,7 +45,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use openraft::EntryPayload;
-use quorate_base::time::{beat, timeouts};
+use quorate_base::time::{Timestamp, beat, timeouts};
 use quorate_data::command::Entry;
 use quorate_disk::object_store::Error;
 use quorate_raft::replica::record::Position;
@@ -70,7 +70,7 @@ const ENTRY_BYTES_MIN: u64 = 16 << 20;
 /// Inline entries move to an object when the heads have carried this many bytes of them in all.
 /// Further heads would cost more in traffic than that request does.
 const INLINE_BYTES_MAX: usize = 256 << 10;
-/// The same after this time, which bounds what release 0.5.0 cannot read.
+/// The same after this time, so that an idle cluster does not carry them in every renewal.
 const INLINE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A chain that this leader extends.
@@ -159,9 +159,8 @@ impl Tail {
             std::mem::replace(&mut self.applied_for, leadership.store.permit().apply_time());
         self.chain.extension.replay_time += self.applied_for.saturating_sub(before);
         self.carried += self.chain.inline_bytes();
-        let since = *self.chain.extension.since.get_or_insert(now);
-        let stays_inline = now.since(since) >= remote.access.options.rollback_time()
-            && self.carried <= INLINE_BYTES_MAX
+        self.chain.extension.since = Some(Timestamp::ZERO);
+        let stays_inline = self.carried <= INLINE_BYTES_MAX
             && self.chain.inline_time() < INLINE_TIME_MAX
             && !leadership.store.permit().is_shut();
         if stays_inline { Ok(()) } else { self.spill(leadership, remote).await }
@@ -320,7 +319,6 @@ async fn replace(
     chain: Chain,
 ) -> Result<(), Error> {
     let mut new = Tail::new(leadership, chain);
-    new.chain.extension.since = tail.chain.extension.since;
     let archived = leadership.uploaded.lock().clone().unwrap_or_else(|| tail.chain.clone());
     remote.archive(&archived, archived.complete_at).await?;
     let bare = new.chain.clone();

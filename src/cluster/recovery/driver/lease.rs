@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use quorate_base::time::{Timestamp, timeouts};
+use quorate_base::time::timeouts;
 use quorate_data::command::entry::{Attachment, Ticket};
 use quorate_data::keyspace::Keyspace;
 use quorate_disk::object_store::Error;
@@ -101,11 +101,8 @@ pub(crate) async fn store_first_state(
     }));
     let place = (copy.history.clone(), copy.position.clone());
     let run = Run::new(remote.next_sequence(found), replica.random_u64());
-    let mut chain =
+    let chain =
         remote.write_snapshot(run, &keyspace.snapshot(), place, replica.clock.now()).await?;
-    // A new store has no earlier release to roll back to.
-    chain.extension.since =
-        found.head().map_or(Some(Timestamp::ZERO), |it| it.chain.extension.since);
     remote.archive_replaced(found, &chain).await?;
     let ticket = shared.store.ticket();
     let mut head = Head { acquisitions, ticket_list: vec![ticket], ..Head::first(chain) };

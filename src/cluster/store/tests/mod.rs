@@ -171,7 +171,7 @@ async fn chain_of(remote: &Remote, [first, stored, last]: [u64; 3]) -> Chain {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_release_reads_a_head_up_to_its_inline_entries() {
+async fn a_head_without_its_extension_ends_before_its_inline_entries() {
     let remote = open(Bucket::new(Memory::default().handle()), 1);
     remote.check(1).await.unwrap();
     let head = Head::first(chain_of(&remote, [10, 15, 20]).await);
