@@ -518,11 +518,10 @@ impl Consensus {
         }
     }
 
-    /// Sets the draining nodes, which are chosen as voters only as a last resort, and those of them
-    /// that cannot keep a vote while another node stays.
+    /// Sets the draining nodes, which are chosen as voters only as a last resort.
     #[doc(hidden)]
-    pub fn set_draining(&self, nodes: &[NodeId], awaiting_demotion: BTreeSet<NodeId>) {
-        self.shared.voters.tracker.set_draining(nodes, awaiting_demotion);
+    pub fn set_draining(&self, nodes: &[NodeId]) {
+        self.shared.voters.tracker.set_draining(nodes);
     }
 
     /// Returns the draining nodes whose votes stay where they are, while this node leads.

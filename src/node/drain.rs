@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_base::ids::NodeId;
 use quorate_base::time::timeouts;
 use quorate_cluster::Consensus;
-use quorate_net::gossip::{Facts, Member, Membership, State};
+use quorate_net::gossip::{Facts, Membership, State};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -22,8 +22,8 @@ use super::members::Members;
 
 /// Gossip fact set by a draining node whose configuration allows it to vote.
 const DRAIN_FACT: &str = "drains";
-/// The value of [`DRAIN_FACT`] for a node that reads [`KEPT_FACT`]. A node of 0.7 or earlier has
-/// another value, and its `drain` would never return if it kept its vote.
+/// The value of [`DRAIN_FACT`]. With any other, a leader of 0.8.0 would never let this node keep
+/// its vote.
 const MAY_KEEP_VOTE: &str = "may-keep";
 /// Gossip fact that says whether a node may vote. Leaders on 0.3.0 ignore [`DRAIN_FACT`], so a
 /// draining node also sets this to false while another node can take its vote.
@@ -139,11 +139,7 @@ impl Drain {
         loop {
             let view = views.borrow_and_update().clone();
             let draining = view.values().filter(|it| is_draining(&it.facts)).map(|it| it.id);
-            let is_older = |it: &&Member| {
-                it.facts.others.get(DRAIN_FACT).is_some_and(|it| it != MAY_KEEP_VOTE)
-            };
-            let older = view.values().filter(is_older).map(|it| it.id).collect();
-            self.consensus.set_draining(&draining.collect::<Vec<_>>(), older);
+            self.consensus.set_draining(&draining.collect::<Vec<_>>());
             let drains = *requests.borrow_and_update() && self.may_vote;
             let kept: Vec<_> =
                 decisions.borrow_and_update().iter().map(NodeId::to_string).collect();

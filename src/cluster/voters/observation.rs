@@ -117,7 +117,6 @@ fn build_view(
         let leave = inner.leavers.get(id).filter(|(_, announced)| node.session <= *announced);
         node.leaving = leave.map(|(since, _)| now.duration_since(*since));
         node.draining = inner.draining.get(id).map(|since| now.duration_since(*since));
-        node.awaits_demotion = inner.awaiting_demotion.contains(id);
         let placement = membership.get_node(id).filter(|_| *id != replica.node);
         node.is_proven_dead = placement.is_some_and(|it| is_dead(shared, *id, node, it, sessions));
     }

@@ -80,8 +80,6 @@ pub(crate) struct Inner {
     pub(crate) gossip: Turnover,
     /// When this node first saw each draining node.
     pub(crate) draining: OrdMap<NodeId, Instant>,
-    /// The draining nodes of earlier releases, which wait until they have lost their votes.
-    pub(crate) awaiting_demotion: BTreeSet<NodeId>,
     /// `None` unless this node is the leader.
     pub(crate) timers: Option<LeaderTimers>,
     decision: Option<LastDecision>,
@@ -139,9 +137,8 @@ impl VoterTracker {
         self.wake.notify_one();
     }
 
-    pub(crate) fn set_draining(&self, nodes: &[NodeId], awaiting_demotion: BTreeSet<NodeId>) {
+    pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
         let mut inner = self.inner.lock();
-        inner.awaiting_demotion = awaiting_demotion;
         let draining = &mut inner.draining;
         let since = |node| draining.get(node).copied().unwrap_or_else(Instant::now);
         *draining = nodes.iter().map(|node| (*node, since(node))).collect();

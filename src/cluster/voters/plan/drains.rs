@@ -181,7 +181,6 @@ fn arrange(view: &View, staying: &Nodes) -> Option<Arrangement> {
     if spare.is_empty() || view.count(staying, Liveness::Responsive) == 0 {
         return None;
     }
-    spare.retain(|id| view.nodes.get(id).is_some_and(|node| !node.awaits_demotion));
     let choose = |pool: &Nodes| choice::goal(view, &Nodes::new(), pool);
     let mut best = Arrangement { kept: Nodes::new(), voters: choose(staying) };
     let mut pool = staying.clone();

@@ -25,8 +25,6 @@ pub(crate) struct NodeView {
     pub(crate) leaving: Option<Duration>,
     /// Time since the node began to drain; see `drains.rs`.
     pub(crate) draining: Option<Duration>,
-    /// Whether the node drains and runs release 0.7 or earlier, whose `drain` waits for the vote to go.
-    pub(crate) awaits_demotion: bool,
     /// Whether the node's game is still starting, or gossip has yet to say so.
     pub(crate) is_starting: bool,
     /// Whether the node is new to a single-voter fleet and nothing would prove its crash.

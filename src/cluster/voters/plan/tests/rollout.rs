@@ -66,11 +66,8 @@ fn drains_count_only_while_another_node_can_take_over() {
 }
 
 #[test]
-fn a_draining_voter_of_an_earlier_release_loses_its_vote() {
-    let mut view = healthy(&[1, 2, 3], &[1, 2, 3]);
-    assert_eq!(step(view.clone(), &[3], &[]), Step::Idle);
-    view.nodes.get_mut(&id(3)).unwrap().awaits_demotion = true;
-    assert_eq!(step(view, &[3], &[]), Step::SetVoters(ids(&[1, 2])));
+fn a_draining_voter_of_three_keeps_its_vote_without_a_spare() {
+    assert_eq!(step(healthy(&[1, 2, 3], &[1, 2, 3]), &[3], &[]), Step::Idle);
 }
 
 #[test]
