@@ -19,7 +19,7 @@ use quorate_raft::observers::relay;
 use quorate_raft::replica::feed_wire::LIGHT_GROUP;
 use quorate_raft::replica::raft::Types;
 use quorate_raft::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
-use quorate_raft::requests::{long_entry_clearance, propose, read_index};
+use quorate_raft::requests::{propose, read_index};
 use tokio::sync::mpsc;
 
 use crate::light::shared::Light;
@@ -163,7 +163,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::SessionEnds(it) => Answer::SessionEnds(shared.replica.state.session_ends.answer(it)),
         Call::GivenVote => shared.requests.report_vote().await,
         Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
-        Call::Ready { index, .. } => long_entry_clearance::answer(&shared.requests, index).await,
+        Call::Ready { .. } => Answer::Done,
         Call::Applied { index } => users::answer(&shared.replica, index).await,
         Call::AdvanceTerm { node, vote } => shared.observers.advance_term(node, vote).await,
         Call::Light(_)

@@ -14,9 +14,7 @@ use quorate_raft::replica::engine::{Phase, disk_error};
 use quorate_raft::requests::features::review;
 use quorate_raft::requests::index_queue::IndexWaiter;
 use quorate_raft::requests::reads::{self, PendingRead};
-use quorate_raft::requests::{
-    long_entry_clearance, read_index, sessions, submit, unix_time, writer,
-};
+use quorate_raft::requests::{read_index, sessions, submit, unix_time, writer};
 use quorate_raft::session::batch::Submission;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -95,7 +93,6 @@ pub(super) fn start(
     tasks.spawn(guard("reads").wrap(reads::run(Arc::clone(requests), inboxes.reads)));
     let read_indexes = read_index::run(Arc::clone(requests), inboxes.read_indexes);
     tasks.spawn(guard("read index").wrap(read_indexes));
-    tasks.spawn(guard("long entries").wrap(long_entry_clearance::run(Arc::clone(requests))));
     tasks.spawn(guard("deaths").wrap(deaths::run(Arc::clone(shared))));
     tasks.spawn(guard("features").wrap(features::run(Arc::clone(replica))));
     tasks.spawn(guard("role").wrap(roles::run(Arc::clone(light))));

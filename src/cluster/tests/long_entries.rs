@@ -2,10 +2,8 @@
 //!
 //! Once any node has shown an entry, every later read must see it.
 
-use std::sync::atomic::Ordering;
-
 use quorate_raft::replica::long_entry::LONG_EFFORT;
-use quorate_raft::requests::long_entry_clearance::answer;
+use quorate_raft::replica::wire::Call;
 
 use super::*;
 use crate::recovery::shared::Recovery;
@@ -39,37 +37,15 @@ fn by_role(nodes: &[TestNode]) -> [&TestNode; 3] {
     sorted
 }
 
-/// Writes a long entry, and returns its index once `far` knows that it is committed. The links of
-/// `far` are slow, so it has no clearance yet.
-async fn commit_without_clearance(
-    network: &MemoryNetwork,
-    leader: &TestNode,
-    far: &TestNode,
-) -> u64 {
-    let slow = Link { delay: Duration::from_millis(20), ..Link::default() };
-    network.set_link(leader.candidate.placement.address, far.candidate.placement.address, slow);
-    leader.consensus.submit(vec![long_write("new")]).await.unwrap();
-    let index = *shared(leader).replica.state.clearance.cleared.borrow();
-    let raft = shared(far).replica.raft();
-    let committed = async {
-        while raft.with_raft_state(|it| it.cluster_committed().map(|id| id.index())).await.unwrap()
-            < Some(index)
-            || shared(far).replica.log.last_index() < index
-        {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(TEST_TIMEOUT, committed).await.unwrap();
-    assert!(shared(far).replica.state.applied_index() < index);
-    index
-}
-
 #[tokio::test(start_paused = true)]
 async fn every_read_sees_a_long_entry_even_after_the_loss_of_its_leader() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let [leader, near, far] = by_role(&nodes);
-    commit_without_clearance(&network, leader, far).await;
+    let slow = Link { delay: Duration::from_millis(20), ..Link::default() };
+    network.set_link(leader.candidate.placement.address, far.candidate.placement.address, slow);
+    leader.consensus.submit(vec![long_write("new")]).await.unwrap();
+    assert!(far.consensus.applied_index() < leader.consensus.applied_index());
     network.isolate(leader.candidate.placement.address);
     assert_eq!(read(far, "f").await, bulk("new"));
     assert_eq!(read(near, "f").await, bulk("new"));
@@ -78,19 +54,12 @@ async fn every_read_sees_a_long_entry_even_after_the_loss_of_its_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_clearance_continues_but_clears_no_other() {
+async fn a_follower_of_0_8_is_allowed_to_show_a_long_entry() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
-    let [leader, near, far] = by_role(&nodes);
-    let index = commit_without_clearance(&network, leader, far).await;
-    network.isolate(far.candidate.placement.address);
-    let state = &shared(far).replica.state;
-    until("the entry", || state.applied_index() >= index).await;
-    assert_eq!(state.clearance.read_floor.load(Ordering::SeqCst), index);
-    assert!(matches!(answer(&shared(far).requests, index).await, Answer::Refused { .. }));
-    for node in [leader, near] {
-        assert!(matches!(answer(&shared(node).requests, index).await, Answer::Done));
-    }
-    network.heal();
-    assert_eq!(read(far, "f").await, bulk("new"));
+    let [leader, follower, _] = by_role(&nodes);
+    let links = &shared(follower).replica.links;
+    let peer = links.peer(leader.candidate.node, &leader.candidate.placement);
+    let call = Call::Ready { node: follower.candidate.node, index: 1_000 };
+    assert!(matches!(links.call(&peer, &call, TEST_TIMEOUT).await, Ok(Answer::Done)));
 }

@@ -7,7 +7,6 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::EntryPayload;
@@ -17,7 +16,7 @@ use openraft::type_config::alias::SnapshotOf;
 use quorate_data::command::{Action, Entry};
 use quorate_data::keyspace::{Keyspace, Restore, Snapshot};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::feed_wire::Down;
 use super::long_entry;
@@ -25,10 +24,6 @@ use super::raft::{LogEntry, LogId, SnapshotMeta, StoredMembership, Types};
 use super::snapshots::{PendingFile, ReceivedSnapshot, SnapshotData, Snapshots};
 use super::state::State;
 use super::test_hook::{self, Applied, Deed, Seen};
-
-/// A long entry waits for clearance this long, plus twice the time it took to apply. The wait must
-/// be bounded: an engine whose apply queue is full cannot vote for a new leader.
-const CLEARANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub struct StateMachine {
@@ -84,11 +79,6 @@ impl ApplyGate {
         });
         result
     }
-
-    async fn closed(&self) {
-        // Cannot fail: `self` owns the sender.
-        let _closed = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await.is_ok();
-    }
 }
 
 impl StateMachine {
@@ -109,20 +99,10 @@ impl StateMachine {
     async fn apply_long(&self, entry: &LogEntry, payload: Arc<Entry>) -> Result<(), io::Error> {
         let id = entry.log_id();
         let state = Arc::clone(&self.state);
-        let start = Instant::now();
         self.gate.if_open(|| ())?;
-        let cleared = state.clearance.request(id.index()).await;
         let forked = long_entry::run_blocking(move || state.apply_to_fork(id, &payload)).await?;
-        let limit = CLEARANCE_TIMEOUT + start.elapsed() * 2;
-        let is_cleared = tokio::select! {
-            cleared = timeout(limit, cleared) => matches!(cleared, Ok(Ok(()))),
-            () = self.gate.closed() => false,
-        };
         // A new engine may have applied the same entry meanwhile.
         self.gate.if_open(|| {
-            if !is_cleared {
-                self.state.clearance.read_floor.store(id.index(), Ordering::SeqCst);
-            }
             let deed = self.state.install_fork(id, forked);
             finish_apply(&self.state, entry, None, deed);
         })

@@ -25,7 +25,7 @@ use super::cluster_time::ClusterTime;
 use super::feed_wire::Down;
 use super::feeds::{FeedEffects, Feeds, ended_session, excerpt_before};
 use super::known_users::KnownUsers;
-use super::long_entry::{Clearance, LONG_EFFORT};
+use super::long_entry::LONG_EFFORT;
 use super::mirror::Mirror;
 use super::raft::{LogId, SnapshotMeta, StoredMembership, each_voter};
 use super::record;
@@ -118,7 +118,6 @@ pub struct State {
     pub evicted: AtomicU64,
     pub time: ClusterTime,
     pub test_hook: TestHookSlot,
-    pub clearance: Clearance,
     pub permit: ServingPermit,
     pub recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
@@ -163,7 +162,6 @@ impl State {
             evicted: AtomicU64::new(0),
             time,
             test_hook,
-            clearance: Clearance::default(),
             permit: ServingPermit::default(),
             recorder: OnceLock::new(),
             background: BackgroundDrop::default(),
@@ -466,8 +464,6 @@ impl State {
         if !self.is_light() {
             self.pending.leave_formation();
         }
-        self.clearance.cleared.send_replace(0);
-        self.clearance.read_floor.store(0, Ordering::SeqCst);
         self.applied.send_replace(0);
     }
 
@@ -494,7 +490,6 @@ impl State {
     pub fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
         self.feeds.close_all();
         let index = meta.last_log_id.map_or(0, |id| id.index());
-        self.clearance.read_floor.store(index, Ordering::SeqCst);
         let before = self.replace(keyspace, |recorder| recorder.record_snapshot(index));
         if !self.is_light() {
             self.notifications.mark_lost();

@@ -99,7 +99,8 @@ pub enum Call {
     /// Requests the peer's last vote.
     GivenVote,
     Clock,
-    /// Asks whether `node` may make a long entry visible; see `requests/long_entry_clearance.rs`.
+    /// Asks whether `node` may make a long entry visible, which it always may. Only 0.8.0 sends
+    /// this, and waits for the answer.
     Ready {
         node: NodeId,
         index: u64,

@@ -37,7 +37,6 @@ mod eviction;
 pub mod features;
 pub mod index_queue;
 pub(crate) mod lease;
-pub mod long_entry_clearance;
 mod order;
 mod path;
 pub mod propose;

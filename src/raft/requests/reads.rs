@@ -6,7 +6,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
@@ -120,6 +119,5 @@ async fn confirm(shared: &Requests) -> Option<Timestamp> {
     let mut applied = shared.replica.state.applied();
     let reached = applied.wait_for(|applied| *applied >= index);
     timeout(REQUEST_TIMEOUT, reached).await.ok()?.ok()?;
-    // A leader of an earlier release may still hide a long entry that this state includes.
-    (index >= shared.replica.state.clearance.read_floor.load(Ordering::SeqCst)).then_some(at)
+    Some(at)
 }
