@@ -61,9 +61,6 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_base::ids::{FormationId, NodeId, Placement, SessionId};
 use quorate_base::time::{Clock, Timestamp};
-use quorate_data::command::Level;
-use quorate_data::command::cluster::Capacity;
-use quorate_data::keyspace::Limits;
 use quorate_disk::locks::Host;
 use quorate_net::transport::{Inbound, Transport};
 pub use quorate_raft::config::{Config, Timing, Voting};
@@ -129,8 +126,6 @@ pub use quorate_raft::session::followers::{ChangeQueue, EntryChanges};
 pub use quorate_raft::session::lost_bindings::BoundItem;
 use quorate_raft::session::notices;
 pub use quorate_raft::session::notices::Notice;
-/// The earlier name of [`Announcement`].
-pub use quorate_raft::session::notifications::Announcement as Told;
 pub use quorate_raft::session::notifications::{Announcement, Notifications};
 use quorate_raft::session::pending::PendingWrites;
 pub use quorate_raft::session::progress::Progress;
@@ -197,12 +192,6 @@ pub const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct Parts {
     /// This node's settings.
     pub config: Config,
-    /// The cluster's heartbeat interval and timeouts.
-    pub timing: Timing,
-    /// The settings for choosing voters.
-    pub voting: Voting,
-    /// The cluster's limits on values.
-    pub limits: Limits,
     /// The node's log, snapshots and id.
     pub store: Store,
     /// This node's address and location.
@@ -241,24 +230,6 @@ impl std::fmt::Debug for Consensus {
     }
 }
 
-/// Returns the settings of a node that [`Consensus::start`] starts.
-fn local_settings(
-    timing: &Timing,
-    voting: &Voting,
-    limits: Limits,
-    submission_max: usize,
-) -> LocalSettings {
-    LocalSettings {
-        configured: quorate_raft::config::settings(timing, voting, limits.value_max),
-        capacity: Capacity { value_max: submission_max as u64, state_max: u64::MAX },
-        budget: Budget::default(),
-        supported: Level::NEWEST,
-        allowed: Level::NEWEST,
-        level_wait: LEVEL_WAIT,
-        policy: FleetPolicy::default(),
-    }
-}
-
 /// Returns the initial settings, and a gate that honours the previous process's lease promises.
 fn restore_settings(
     log: &quorate_raft::replica::log::LogStore,
@@ -282,18 +253,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::Fatal`] when the engine refuses the configuration.
-    pub async fn start(parts: Parts) -> Result<Self, Error> {
-        let local =
-            local_settings(&parts.timing, &parts.voting, parts.limits, parts.submission_max);
-        Self::start_with(parts, local).await
-    }
-
-    /// Like [`Self::start`], but `local` overrides the timing, voting and limits in `parts`.
-    #[doc(hidden)]
-    pub fn start_with(
-        parts: Parts,
-        local: LocalSettings,
-    ) -> BoxFuture<'static, Result<Self, Error>> {
+    pub fn start(parts: Parts, local: LocalSettings) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let Parts { config, store, placement, transport, clock, .. } = parts;
             let Store { node, log, snapshots } = store;

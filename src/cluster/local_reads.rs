@@ -10,9 +10,7 @@ use bytes::Bytes;
 use quorate_base::time::Timestamp;
 use quorate_data::command::{Operation, Reply, Request};
 use quorate_data::keyspace::follow::{Contents, FollowedKey};
-use quorate_data::keyspace::{
-    Answer, ELEMENTS_MAX, KeyStats, Notification, Seen, too_many_elements,
-};
+use quorate_data::keyspace::{Answer, ELEMENTS_MAX, KeyStats, Seen, too_many_elements};
 use quorate_raft::error::Error;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -28,18 +26,6 @@ impl Consensus {
     pub fn read(&self, at: Timestamp, requests: &[Request]) -> Vec<Reply> {
         let answers = self.look(at, requests, &mut Seen::default());
         answers.into_iter().map(Answer::reply).collect()
-    }
-
-    /// Like [`Consensus::read`], but also returns a notification for each key miss.
-    #[must_use]
-    pub fn read_with_misses(
-        &self,
-        at: Timestamp,
-        requests: &[Request],
-    ) -> (Vec<Reply>, Vec<Notification>) {
-        let mut seen = Seen { misses: Some(Vec::new()), is_overdue: false };
-        let answers = self.look(at, requests, &mut seen);
-        (answers.into_iter().map(Answer::reply).collect(), seen.misses.unwrap_or_default())
     }
 
     /// Reads the local state, and returns answers to pass to [`Consensus::complete`].

@@ -22,7 +22,7 @@ use quorate_base::ids::{NodeId, Placement};
 use quorate_base::time::Clock;
 use quorate_base::{task, variables};
 use quorate_cluster::test_hook::TestHook;
-use quorate_cluster::{Backup, CopyMode, Store, Timing, Voting};
+use quorate_cluster::{Backup, CopyMode, Store};
 use quorate_data::command::Level;
 use quorate_data::command::users::UsersFile;
 use quorate_data::keyspace::Limits;
@@ -218,9 +218,6 @@ impl Node {
         let membership = start_gossip(&config, &transport, generation, facts).await?;
         let parts = quorate_cluster::Parts {
             config: config.consensus.clone(),
-            timing: Timing::from_settings(&offer.configured),
-            voting: Voting::from_settings(&offer.configured),
-            limits: limits(&config),
             store,
             placement,
             transport: transport.clone(),

@@ -116,7 +116,7 @@ impl StoreSetup {
                 config::Error::Both { one: "a store", other: "a feature level below 5" }.into()
             );
         }
-        let consensus = Consensus::start_with(parts, offer).await?;
+        let consensus = Consensus::start(parts, offer).await?;
         consensus.set_store(self.access, self.remote);
         consensus.set_restored_up_to(self.restored_up_to.get().copied());
         Ok(consensus)

@@ -28,7 +28,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_data::command::{Action, Command, HashCommand, Operation, Reply, Request};
+use quorate_data::command::cluster::Capacity;
+use quorate_data::command::{Action, Command, HashCommand, Level, Operation, Reply, Request};
+use quorate_data::keyspace::Limits;
 use quorate_disk::locks::Place;
 use quorate_net::transport::{Credentials, Identity, Link, MemoryNetwork, Secret, Socket};
 use quorate_raft::replica::elections::{self, Hold};
@@ -86,7 +88,16 @@ pub(super) async fn start(
     store: Store,
     (voting, host): (Voting, &str),
 ) -> TestNode {
-    let local = local_settings(&Timing::default(), &voting, Limits::default(), 16 << 20);
+    let value_max = Limits::default().value_max;
+    let local = LocalSettings {
+        configured: quorate_raft::config::settings(&Timing::default(), &voting, value_max),
+        capacity: Capacity { value_max: 16 << 20, state_max: u64::MAX },
+        budget: Budget::default(),
+        supported: Level::NEWEST,
+        allowed: Level::NEWEST,
+        level_wait: LEVEL_WAIT,
+        policy: FleetPolicy::default(),
+    };
     start_as(network, number, config, locks, store, (local, host)).await
 }
 
@@ -115,9 +126,6 @@ async fn start_as(
     let placement = Placement { host: host.to_owned(), ..Placement::new(name, address(number)) };
     let parts = Parts {
         config,
-        timing: Timing::default(),
-        voting: Voting::default(),
-        limits: Limits::default(),
         store,
         placement: placement.clone(),
         transport: transport.clone(),
@@ -127,7 +135,7 @@ async fn start_as(
         host: locks.hold(id, is_durable).unwrap(),
         witness: None,
     };
-    let consensus = Consensus::start_with(parts, local).await.unwrap();
+    let consensus = Consensus::start(parts, local).await.unwrap();
     let serving = consensus.clone();
     tokio::spawn(async move {
         while let Some(inbound) = incoming.accept().await {

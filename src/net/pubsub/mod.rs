@@ -82,9 +82,6 @@ use self::peers::peer_stream::{Links, PeerStream};
 pub use self::queries::count::Counts;
 #[doc(hidden)]
 pub use self::queries::reach::Reach;
-/// The former name of [`PeerStreamReport`].
-#[doc(hidden)]
-pub use self::report::PeerStreamReport as LaneReport;
 #[doc(hidden)]
 pub use self::report::{PeerStreamReport, SlowSubscriber, SubscribersReport};
 pub use self::requests::{Request, RequestError, Responder, Unit};
@@ -221,7 +218,8 @@ impl PubSub {
     ///
     /// Sends one QUIC datagram to each connected peer that may have subscribers. For one publisher
     /// and channel, an older message never follows a newer one, but there is no ordering with other
-    /// messages. Losses are counted in [`LaneReport::unreliable`] and not reported to subscribers.
+    /// messages. Losses are counted in [`PeerStreamReport::unreliable`] and not reported to
+    /// subscribers.
     ///
     /// # Errors
     /// [`Error::DatagramTooLarge`] when channel and payload have more than [`UNRELIABLE_MAX`]
@@ -361,12 +359,6 @@ impl PubSub {
     #[must_use]
     pub fn peer_stream_report(&self) -> Vec<PeerStreamReport> {
         self.hub().state().report()
-    }
-
-    /// The former name of [`PubSub::peer_stream_report`].
-    #[must_use]
-    pub fn lane_report(&self) -> Vec<PeerStreamReport> {
-        self.peer_stream_report()
     }
 
     /// Returns statistics of this node's subscribers. Takes O(subscribers) time.

@@ -35,10 +35,6 @@ pub struct FrameSender {
     is_finished: bool,
 }
 
-// The released API has these auto traits. `Breaker` does not, so they are implemented by hand.
-impl std::panic::UnwindSafe for FrameSender {}
-impl std::panic::RefUnwindSafe for FrameSender {}
-
 impl FrameSender {
     pub(super) const fn new(
         stream: quinn::SendStream,
@@ -189,10 +185,6 @@ pub struct FrameReceiver {
     buffer: BytesMut,
     is_ended: bool,
 }
-
-// The released API has these auto traits. `Breaker` does not, so they are implemented by hand.
-impl std::panic::UnwindSafe for FrameReceiver {}
-impl std::panic::RefUnwindSafe for FrameReceiver {}
 
 impl FrameReceiver {
     pub(super) fn new(

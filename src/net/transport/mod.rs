@@ -114,8 +114,6 @@ pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
 pub use self::port_tls::Tls;
 pub use self::send_queues::SendQueues;
-/// The former name of [`SendQueues`].
-pub use self::send_queues::SendQueues as Lanes;
 use self::stream::StreamHeader;
 
 /// Maximum number of streams queued for [`Incoming::accept`] before backpressure applies.
@@ -495,12 +493,6 @@ impl Transport {
     #[must_use]
     pub fn send_queues(&self, purpose: Purpose) -> SendQueues {
         SendQueues::new(Arc::clone(&self.0.0), purpose)
-    }
-
-    /// The former name of [`Transport::send_queues`].
-    #[must_use]
-    pub fn lanes(&self, purpose: Purpose) -> SendQueues {
-        self.send_queues(purpose)
     }
 
     /// Returns statistics of the established outgoing links, ordered by address.
