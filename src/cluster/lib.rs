@@ -100,8 +100,6 @@ pub use quorate_raft::replica::state::Vacancies;
 pub use quorate_raft::replica::store::Store;
 #[doc(hidden)]
 pub use quorate_raft::replica::test_hook;
-/// The earlier name of [`test_hook`].
-pub use quorate_raft::replica::test_hook as witness;
 use quorate_raft::replica::unreadable::DecodeFailure;
 use quorate_raft::replica::uplink::Uplink;
 #[doc(hidden)]

@@ -120,9 +120,6 @@ pub struct SnapshotSession {
     pub serial: u64,
 }
 
-/// The earlier name of [`SnapshotSession`].
-pub use self::SnapshotSession as Kept;
-
 /// An installed snapshot.
 #[derive(Clone, Debug)]
 pub struct Installed {
@@ -196,9 +193,6 @@ pub trait TestHook: fmt::Debug + Send + Sync {
     /// Returns how thoroughly to check the state after entry `index`.
     fn look(&self, index: u64) -> Look;
 }
-
-/// The earlier name of [`TestHook`].
-pub use self::TestHook as Witness;
 
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::NodeId;
 use quorate::time::Timestamp;
 

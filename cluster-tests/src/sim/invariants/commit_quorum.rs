@@ -4,7 +4,7 @@
 //! committed without a quorum. Only the first report of a commit is checked. Acknowledgements of
 //! dead nodes count, and the voters may change between the commit and its report.
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::{FormationId, NodeId};
 
 use super::Violations;

@@ -2,7 +2,7 @@
 //!
 //! Source: Raft paper, section 5.4.3; openraft ac3e5a89 (a snapshot conflicted with a commit).
 
-use quorate::consensus::witness::{Mark, Seen};
+use quorate::consensus::test_hook::{Mark, Seen};
 use quorate::ids::NodeId;
 
 use super::Violations;
@@ -55,7 +55,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate::consensus::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, entry, mark};
 

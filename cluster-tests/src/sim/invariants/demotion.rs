@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::{FormationId, NodeId};
 
 use super::Violations;

@@ -4,7 +4,7 @@
 //! NATS 7564, which acknowledged before the sync. In-memory nodes restart with a new ID and are
 //! exempt, as are entries that the node truncated or purged.
 
-use quorate::consensus::witness::{Opened, Seen};
+use quorate::consensus::test_hook::{Opened, Seen};
 use quorate::ids::NodeId;
 
 use super::Violations;
@@ -56,7 +56,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Opened;
+    use quorate::consensus::test_hook::Opened;
 
     use super::super::fake_cluster::{FakeCluster, ballot, entry, node};
 

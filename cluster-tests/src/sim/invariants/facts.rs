@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate::consensus::witness::{Applied, Ballot, Installed, Logged, Mark, Opened, Seen};
+use quorate::consensus::test_hook::{Applied, Ballot, Installed, Logged, Mark, Opened, Seen};
 use quorate::ids::{FormationId, NodeId};
 use quorate::keyspace::Event;
 
@@ -197,7 +197,7 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn new(applied: &Applied) -> Self {
         let Logged { mark, digest, .. } = applied.logged;
-        let outcome = |deed: &quorate::consensus::witness::Deed| {
+        let outcome = |deed: &quorate::consensus::test_hook::Deed| {
             (deed.replies, deed.now.as_millis(), deed.revision.1)
         };
         Self { mark, digest, outcome: applied.deed.as_ref().map(outcome) }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::command::{Action, Entry};
-use quorate::consensus::witness::{Applied, Ballot, Deed, Logged, Mark, Opened, Seen, Witness};
+use quorate::consensus::test_hook::{Applied, Ballot, Deed, Logged, Mark, Opened, Seen, TestHook};
 use quorate::ids::{FormationId, NodeId, Placement, SessionId};
 use quorate::keyspace::Event;
 use quorate::time::Timestamp;
@@ -80,7 +80,7 @@ pub(super) fn expires(index: u64, session: u64, after: Duration) -> Applied {
 #[derive(Debug)]
 pub(super) struct FakeCluster {
     invariants: Invariants,
-    witnesses: Vec<Arc<dyn Witness>>,
+    witnesses: Vec<Arc<dyn TestHook>>,
     starts: u64,
 }
 
@@ -101,7 +101,7 @@ impl FakeCluster {
             let voters =
                 Some(vec![(1..=3).map(super::fake_cluster::node).collect::<BTreeSet<_>>()]);
             // Install the voters through a snapshot so that the log stays empty.
-            let installed = quorate::consensus::witness::Installed {
+            let installed = quorate::consensus::test_hook::Installed {
                 last: None,
                 voters,
                 digest: 0,

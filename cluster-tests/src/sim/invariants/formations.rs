@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::{FormationId, NodeId};
 
 use super::Violations;
@@ -40,7 +40,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate::consensus::test_hook::Seen;
     use quorate::ids::FormationId;
 
     use super::super::fake_cluster::{FakeCluster, entry, mark};

@@ -3,7 +3,7 @@
 //! Source: Raft paper, figure 3 and section 5.4. Checked at each election. Given log matching, it
 //! suffices to check the last entry committed under any earlier leader.
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::NodeId;
 
 use super::Violations;

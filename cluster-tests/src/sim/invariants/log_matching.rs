@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::{Logged, Mark, Seen};
+use quorate::consensus::test_hook::{Logged, Mark, Seen};
 use quorate::ids::{FormationId, NodeId};
 
 use super::Violations;

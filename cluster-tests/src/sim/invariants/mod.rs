@@ -30,7 +30,7 @@ mod witnesses;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::consensus::witness::Mark;
+use quorate::consensus::test_hook::Mark;
 use quorate::ids::{FormationId, NodeId};
 
 use self::facts::{Facts, is_quorum};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::consensus::witness::{Mark, Seen};
+use quorate::consensus::test_hook::{Mark, Seen};
 use quorate::ids::NodeId;
 
 use super::Violations;

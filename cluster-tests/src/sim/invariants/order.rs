@@ -3,7 +3,7 @@
 //! Source: openraft's `RaftState`; Raft paper, section 7. Checked once a process has applied an
 //! entry.
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::NodeId;
 
 use super::Violations;
@@ -50,7 +50,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate::consensus::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, applied, entry, mark};
 

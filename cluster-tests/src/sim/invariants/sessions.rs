@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use quorate::command::{Action, Reply};
-use quorate::consensus::witness::{Deed, Installed, Mark, Seen};
+use quorate::consensus::test_hook::{Deed, Installed, Mark, Seen};
 use quorate::ids::{NodeId, SessionId};
 use quorate::keyspace::Event;
 
@@ -38,7 +38,7 @@ pub(super) struct Rule(BTreeMap<NodeId, Model>);
 
 impl Model {
     fn from_snapshot(installed: &Installed) -> Self {
-        let session = |saved: &quorate::consensus::witness::Kept| {
+        let session = |saved: &quorate::consensus::test_hook::SnapshotSession| {
             let (node, last) = (saved.node, saved.serial);
             (saved.session, Session { node, nonce: None, last, replies: VecDeque::new() })
         };

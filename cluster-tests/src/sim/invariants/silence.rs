@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::command::Action;
-use quorate::consensus::witness::{Deed, Mark, Seen};
+use quorate::consensus::test_hook::{Deed, Mark, Seen};
 use quorate::ids::{NodeId, SessionId};
 use quorate::keyspace::Event;
 use quorate::time::Timestamp;

@@ -4,7 +4,7 @@
 //! bindings to closed sessions or missing data, or with two sessions for one node. The witness
 //! triggers them every few hundred entries.
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::NodeId;
 
 use super::Violations;
@@ -28,7 +28,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate::consensus::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, mark};
 

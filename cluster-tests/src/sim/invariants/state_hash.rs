@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::{Mark, Seen};
+use quorate::consensus::test_hook::{Mark, Seen};
 use quorate::ids::{FormationId, NodeId};
 
 use super::Violations;
@@ -57,7 +57,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate::consensus::witness::Seen;
+    use quorate::consensus::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, mark};
 

@@ -4,7 +4,7 @@
 //! Source: Raft paper, figure 3 and section 5.4.3. An entry's replies, clock and revision are
 //! compared with those on the first node that applied it. `state_hash` checks the state itself.
 
-use quorate::consensus::witness::Seen;
+use quorate::consensus::test_hook::Seen;
 use quorate::ids::NodeId;
 
 use super::Violations;

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use quorate::command::Action;
-use quorate::consensus::witness::{Applied, Mark, Seen};
+use quorate::consensus::test_hook::{Applied, Mark, Seen};
 use quorate::ids::{FormationId, NodeId, SessionId};
 use quorate::keyspace::Event;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::consensus::witness::{Ballot, Seen};
+use quorate::consensus::test_hook::{Ballot, Seen};
 use quorate::ids::{FormationId, NodeId};
 
 use super::Violations;

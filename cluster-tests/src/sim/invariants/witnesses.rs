@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate::consensus::witness::{Look, Seen, Witness};
+use quorate::consensus::test_hook::{Look, Seen, TestHook};
 
 /// Far more events than one step can produce.
 const PENDING_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ struct ProcessWitness {
 impl Witnesses {
     /// Creates the witness for a process that is about to start.
     #[must_use]
-    pub fn open(&self, host: usize, starts: u64) -> Arc<dyn Witness> {
+    pub fn open(&self, host: usize, starts: u64) -> Arc<dyn TestHook> {
         Arc::new(ProcessWitness { host, starts, shared: self.clone() })
     }
 
@@ -55,7 +55,7 @@ impl Witnesses {
     }
 }
 
-impl Witness for ProcessWitness {
+impl TestHook for ProcessWitness {
     fn see(&self, event: Seen) {
         let mut queue = self.shared.0.lock().unwrap_or_else(PoisonError::into_inner);
         if queue.pending.len() < PENDING_MAX {
