@@ -23,7 +23,6 @@ const SLOTS: [usize; 4] = [1, 2, 3, 4];
 const URL_SLOTS: [usize; 12] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12];
 /// Three voters and two spares.
 const REPLICAS: usize = 5;
-const NEW_COMMAND: &str = "QUORATE.SET key_max 32KiB";
 
 /// Where a fleet keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -31,7 +30,7 @@ enum Kind {
     Memory,
     DataFolders,
     OneMachine,
-    /// Twelve machines with one URL, which get light nodes in the end
+    /// Twelve machines with one URL, most of which are light nodes
     Url,
 }
 
@@ -119,10 +118,10 @@ impl Fleet<'_> {
 
     async fn all_steps(&mut self) -> Outcome<u64> {
         self.await_progress().await?;
-        // A new cluster raises its feature level after a delay. Release 0.2.0 lacks this command.
+        // A new cluster raises its feature level after a delay.
         wait_for("the level of the release", STEP_TIMEOUT, || async {
             let reply = self.call(1, "QUORATE.UPGRADE").await?;
-            ensure(reply.contains("unknown command") || self.level().await? > 2, || reply.clone())
+            ensure(self.level().await? >= u64::from(Level::V0_5.number()), || reply.clone())
         })
         .await?;
         self.released_level = self.level().await?;
@@ -152,9 +151,6 @@ impl Fleet<'_> {
     async fn reconfigure_and_roll_back(&mut self) -> Outcome {
         self.reconfigure().await.map_err(|it| it.during("changes of settings"))?;
         if self.level().await? == self.released_level {
-            ensure(self.released_level > 2, || {
-                "shared settings did not raise the level".to_owned()
-            })?;
             self.replace(4, Program::Old).await.map_err(|it| it.during("the last rollback"))?;
             self.expect_status("/cluster/settings/value_max", &"1.0 MiB".into()).await?;
             self.replace(4, Program::New).await?;
@@ -173,15 +169,11 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    /// Raises the level, after which most nodes must become light. Then restarts each once more.
+    /// Raises the level, after which most nodes must still be light. Then restarts each once more.
     async fn raise_level(&mut self) -> Outcome {
-        // A fleet of release 0.4.0 has its light nodes already.
-        if self.released_level < 4 {
-            self.expect_status("/node/copy", &true.into()).await?;
-        }
-        wait_for("level 5", STEP_TIMEOUT, || async {
+        wait_for("the newest level", STEP_TIMEOUT, || async {
             let reply = self.call(1, "QUORATE.UPGRADE").await?;
-            ensure(self.level().await? >= 5, || reply.clone())
+            ensure(self.level().await? == u64::from(Level::NEWEST.number()), || reply.clone())
         })
         .await?;
         self.await_light_nodes().await?;
@@ -242,25 +234,9 @@ impl Fleet<'_> {
         self.await_progress().await
     }
 
-    /// Replaces each node. While release 0.2.0 is present, new nodes must reject a level 3 command
-    /// and name an old node.
     async fn replace_each(&mut self, program: Program) -> Outcome {
         for &slot in self.kind.slots() {
             self.replace(slot, program).await?;
-            if self.released_level > 2 || self.kind == Kind::Url {
-                continue;
-            }
-            let is_new = |other: &usize| (*other <= slot) == (program == Program::New);
-            let Some(old) = SLOTS.into_iter().find(|other| !is_new(other)) else { continue };
-            for new in SLOTS.into_iter().filter(is_new) {
-                let expected = format!("n{old} is too old (quorate 0.2.0)");
-                // Retry, because a node caches a refusal for a second.
-                wait_for(&expected, STEP_TIMEOUT, || async {
-                    let reply = self.call(new, NEW_COMMAND).await?;
-                    ensure(reply.contains(&expected), || format!("n{new} answered {reply}"))
-                })
-                .await?;
-            }
         }
         Ok(())
     }
@@ -270,9 +246,9 @@ impl Fleet<'_> {
         Ok(client.ask(line).await?.to_string())
     }
 
-    /// Returns the highest feature level reported. Release 0.2.0 reports none and has level 2.
+    /// Returns the highest feature level reported.
     async fn level(&self) -> Outcome<u64> {
-        let mut level = 2;
+        let mut level = 0;
         for node in self.cluster().open() {
             let reported =
                 status(node.http).await?.pointer("/cluster/level").and_then(Value::as_u64);
@@ -293,7 +269,7 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    /// Changes settings by a command, which raises the level, and then by a new configuration.
+    /// Changes settings by a command, and then by a new configuration.
     async fn reconfigure(&mut self) -> Outcome {
         for (name, value, voters) in [
             ("heartbeat_interval", "100ms", 3),
@@ -328,12 +304,8 @@ impl Fleet<'_> {
     async fn try_late_rollback(&mut self) -> Outcome {
         self.run.cluster().leave(&[4]).await?;
         self.set_program(4, Program::Old);
-        let (unknown, unloadable) = match self.released_level {
-            2 => ("that this version does not know", "cannot be loaded"),
-            _ => ("feature level", "supports levels up to"),
-        };
         let durable = self.kind == Kind::DataFolders;
-        self.expect_refusal(4, if durable { unknown } else { "n4 is too old" }).await?;
+        self.expect_refusal(4, if durable { "feature level" } else { "n4 is too old" }).await?;
         self.await_progress().await?;
         self.set_program(4, Program::New);
         self.run.cluster().start_nodes(&[4]).await?;
@@ -342,7 +314,7 @@ impl Fleet<'_> {
             for is_kill in [true, false] {
                 let paused = self.stop_all(is_kill).await?;
                 self.set_program(1, Program::Old);
-                self.expect_refusal(1, unloadable).await?;
+                self.expect_refusal(1, "supports levels up to").await?;
                 self.start_all(Program::New, paused).await?;
             }
         }

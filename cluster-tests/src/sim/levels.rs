@@ -38,7 +38,7 @@ impl World {
         if self.now < OLD_RELEASE_UNTIL {
             cluster.played_level = (number < self.setup.nodes).then_some(self.old_level());
         } else if upgrade == Upgrade::ProgramAndTimes && self.elections() > 0 {
-            // Release 0.2.0 rejects a node with other timings unless it can adopt an existing
+            // At level 2, a node with other timings is refused unless it can adopt an existing
             // cluster's.
             cluster.heartbeat_interval = cluster.heartbeat_interval * 4 / 5;
             cluster.election_timeout_min = cluster.election_timeout_min * 4 / 5;
