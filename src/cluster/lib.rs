@@ -237,7 +237,7 @@ fn restore_settings(
     match (log.is_used(), log.settings().filter(AdoptedSettings::is_valid)) {
         (false, _) => (configured, VoteGate::new(Duration::ZERO)),
         (true, Some(stored)) => (stored, VoteGate::new(PROMISE_MAX)),
-        // Written by release 0.2.0, whose promises last for the configured `election_max`.
+        // A data folder of release 0.2.0, whose promises lasted for the configured `election_max`.
         (true, None) => (
             configured,
             VoteGate::new(Timing::from_settings(&local.configured).election_max.max(PROMISE_MAX)),

@@ -99,7 +99,7 @@ pub struct Voting {
 
 #[doc(hidden)]
 impl Voting {
-    /// The value that `"auto"` parses to. Earlier releases treat it as a plain duration.
+    /// The value that `"auto"` parses to.
     pub const REPLACE_AUTO: Duration = Duration::from_secs(10);
 
     pub fn from_settings(settings: &Settings) -> Self {

@@ -13,7 +13,7 @@
 //! (`outage.rs`). The price is that a loss of several machines can cost the last seconds of writes,
 //! and that new nodes must sometimes wait for a seed that does not answer.
 //!
-//! The released type `Store` is unrelated: it is a node's data folder.
+//! The type `Store` is unrelated: it is a node's data folder.
 //!
 //! Invariant: a node that has no store in its settings, in a cluster that is not attached, runs no
 //! timer and sends no message for any of this.

@@ -12,32 +12,8 @@
 //! and a dyno other than `web` add nothing. Two Heroku apps, or services of one name in two Cloud
 //! Run projects, cannot be told apart.
 //!
-//! - A process is an *owner* if the head or its own `QUORATE_STORE_OWNER` names its service, or if
-//!   the head names no service. It may do everything.
-//! - It is a *guest* if it may be sharing the fleet on purpose. That is so if its URL names hosts,
-//!   if it is in the owner's Railway environment, if neither is on a known platform, or if both are
-//!   on the same platform and the store is older than release 0.7. A preview is never a guest, nor
-//!   is a process in another environment of the owner's platform. A guest may join the running
-//!   cluster. It takes the lease only if it has been a member, has a copy on its machine, or runs
-//!   on a host that its URL names.
-//! - Any other process is a *stranger*. It writes nothing to the store, and says how to get a store
-//!   of its own. If it is a preview whose URL names hosts, it does not even start.
-//!
-//! A leader whose `QUORATE_STORE_OWNER` names its own service replaces the head's list by that
-//! variable. A store is adopted in this way, and not by a switch, because previews copy every
-//! variable. A copy of this one does a preview no good, since it names another service. The price
-//! is that a move to another service takes one start to learn the new name.
-//!
-//! Release 0.6 drops the list when it writes the head. The hash of its service in `head.seeds` then
-//! stands for the owner, and any other service is a guest, or a stranger if it is a preview. Only
-//! Heroku's `web` is an owner in any case. So if another service was the last to use the store with
-//! 0.6, the game must adopt the store.
-//!
-//! # Limits
-//!
-//! The check covers only the store. Beside nodes of release 0.7.0 or earlier on the same private
-//! network, a preview needs another secret as well as another prefix. Otherwise the two fleets can
-//! meet at an address that the platform has reused.
+//! The check covers only the store. Two fleets that meet at a reused address refuse each other if
+//! they name different stores; see `state.rs`.
 
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +77,19 @@ impl Service {
         self.declared.contains(&self.name)
     }
 
-    /// `names_hosts` says that the URL names other machines, and so defines the fleet itself.
+    /// Returns what this process may do with a store of `owners`. `names_hosts` says that the URL
+    /// names other machines, and so defines the fleet itself.
+    ///
+    /// - A process is an *owner* if the head or its own `QUORATE_STORE_OWNER` names its service, or
+    ///   if the head names no service. It may do everything.
+    /// - It is a *guest* if it may be sharing the fleet on purpose. That is so if its URL names
+    ///   hosts, if it is in the owner's Railway environment, if neither is on a known platform, or
+    ///   if both are on the same platform and the store is older than release 0.7. A preview is
+    ///   never a guest, nor is a process in another environment of the owner's platform. A guest
+    ///   may join the running cluster. It takes the lease only if it has been a member, has a copy
+    ///   on its machine, or runs on a host that its URL names.
+    /// - Any other process is a *stranger*. It writes nothing to the store, and says how to get a
+    ///   store of its own. If it is a preview whose URL names hosts, it does not even start.
     pub(super) fn standing(&self, owners: &Owners, names_hosts: bool) -> Standing {
         if self.is_declared() || owners.names.is_empty() || owners.names.contains(&self.name) {
             return Standing::Owner;
@@ -123,7 +111,11 @@ impl Service {
         }
     }
 
-    /// The same for a head of release 0.6, of which only `is_other_service` is known.
+    /// The same for a head of release 0.6 or earlier, which lists no owners.
+    ///
+    /// The hash of the service in `head.seeds` then stands for the owner, and any other service is
+    /// a guest, or a stranger if it is a preview. Only Heroku's `web` is an owner in any case. So
+    /// if another service was the last to use such a store, the game must adopt it.
     pub(super) fn legacy_standing(&self, is_other_service: bool) -> Standing {
         match self.kind {
             _ if self.is_declared() || !is_other_service => Standing::Owner,
@@ -135,6 +127,11 @@ impl Service {
     }
 
     /// Returns the owners that a leader of this service writes over `found`.
+    ///
+    /// A leader whose `QUORATE_STORE_OWNER` names its own service replaces the head's list by that
+    /// variable. A store is adopted in this way, and not by a switch, because previews copy every
+    /// variable. A copy of this one does a preview no good, since it names another service. The
+    /// price is that a move to another service takes one start to learn the new name.
     pub(super) fn next_owners(&self, found: Option<&Owners>, names_hosts: bool) -> Owners {
         if self.is_declared() {
             let names = self.declared.iter().take(OWNERS_MAX).cloned().collect();

@@ -392,7 +392,7 @@ impl Renewal<'_> {
     }
 
     /// Returns `true` if `head` only adds entries for a caller, between two regular renewals. It then
-    /// keeps the sequence number, by which all releases tell the age of a successor's notice.
+    /// keeps the sequence number, by which a leader tells the age of a successor's notice.
     fn is_extra(&self, base: &Head, head: &Head) -> bool {
         let store = &self.leadership.store;
         let is_wanted = store.demand.lock().is_pending();

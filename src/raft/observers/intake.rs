@@ -115,7 +115,7 @@ impl<'a> Intake<'a> {
         }
         let shared = self.shared;
         shared.check_entries(&request)?;
-        // Release 0.3.0 can keep sending a frame with the vote from before an election. Its entries
+        // A frame that was encoded during an election has the vote from before it. Its entries
         // are committed, so they hold under a later leader too.
         if let Some(vote) = shared.log.vote()
             && vote.committed

@@ -24,7 +24,7 @@ pub enum Origin {
     Provisional,
     /// Confirmed by the seeds, or restored from a backup.
     Established,
-    /// May continue another lineage: releases up to 0.3.0 start a new one after each full stop.
+    /// May continue another lineage: releases up to 0.3.0 began a new one after each full stop.
     #[default]
     #[serde(other)]
     Unknown,

@@ -34,7 +34,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(300);
 /// Nodes with a longer round trip are in different regions.
 pub const REGION_RTT_MAX: Duration = Duration::from_millis(25);
 
-/// Properties that a node advertises by gossip. Release 0.2.0 advertises none.
+/// Properties that a node advertises by gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeTraits {
     pub is_durable: bool,

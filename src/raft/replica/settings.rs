@@ -105,7 +105,7 @@ impl LocalSettings {
     }
 }
 
-/// Formats the settings for the handshake. Release 0.2.0 refuses any other key or spelling.
+/// Formats the settings for the handshake. At level 2, a peer refuses any other key or spelling.
 pub fn handshake_settings(settings: &Settings) -> Vec<(String, String)> {
     let is_size = |setting| matches!(setting, Setting::KeyMax | Setting::ValueMax);
     let text = |it| if is_size(it) { settings.get(it).to_string() } else { settings.show(it) };

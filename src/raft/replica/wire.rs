@@ -6,8 +6,8 @@
 //!
 //! Entries and several calls hold openraft's own types, so each new version of openraft must keep
 //! their bytes. Vote requests and the replies to heartbeats have types of their own here, with the
-//! bytes that released nodes read. These lack the engine's hints about a conflict, so a leader
-//! finds the end of a follower's log by a binary search.
+//! bytes that 0.8.0 reads. These lack the engine's hints about a conflict, so a leader finds
+//! the end of a follower's log by a binary search.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -261,7 +261,7 @@ pub enum Durability {
     NoLeader,
 }
 
-/// A candidate's request for a vote. The engine's own type has other bytes than released nodes read.
+/// A candidate's request for a vote. The engine's own type has other bytes than 0.8.0 reads.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct VoteRequest {
     pub vote: Vote,
@@ -294,7 +294,7 @@ impl From<openraft::raft::VoteRequest<Types>> for VoteRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendResponse {
     Success,
-    /// No release sends this.
+    /// No node sends this.
     PartialSuccess(Option<LogId>),
     Conflict,
     HigherVote(Vote),

@@ -12,7 +12,7 @@ use crate::replica::wire::{Answer, Call};
 /// Short, because the node has no session meanwhile.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(500);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a call is made. Releases up to 0.4.0 never answer it.
+/// How often a call is made before this node goes on without its answer.
 const ATTEMPTS: usize = 3;
 
 /// Returns the answer of `peer`, or nothing if it gives none.

@@ -12,7 +12,7 @@
 //!
 //! A member that has left without a record cannot be proven dead, so a wait for it needs
 //! `quorate recover`. The list of members is only in memory, and after a restart the rules for a
-//! full stop apply. Nodes of release 0.4.0 neither keep nor read it.
+//! full stop apply.
 
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_raft::replica::record::Record;

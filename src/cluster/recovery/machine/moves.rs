@@ -204,8 +204,7 @@ impl Machine {
         self.slow_path.leaderless_for(now, facts.has_leader());
     }
 
-    /// Returns a successor in gossip that this node should follow. Needs no probe, so it also works
-    /// with release 0.2.0.
+    /// Returns a successor in gossip that this node should follow. Needs no probe.
     pub(crate) fn successor(&self, now: Instant, facts: &Facts) -> Option<FormationId> {
         let ours = facts.formation();
         let leaderless = self.slow_path.leaderless_at(now);

@@ -41,13 +41,12 @@ const VOTE: u8 = 2;
 const COMMITTED: u8 = 3;
 const FORMATION: u8 = 4;
 const GENERATION: u8 = 5;
-/// The settings and the generation that wrote them. Release 0.2.0 preserves but ignores this slot.
+/// The settings and the generation that wrote them.
 const SETTINGS: u8 = 6;
 /// The cluster's id across restarts (its lineage), while it is provisional: it began while a seed
-/// was silent. Earlier releases preserve but ignore this slot.
+/// was silent.
 const PROVISIONAL: u8 = 7;
-/// The feature level that a new cluster has yet to reach, and the generation that wrote it. Earlier
-/// releases preserve but ignore this slot.
+/// The feature level that a new cluster has yet to reach, and the generation that wrote it.
 const FIRST_LEVEL: u8 = 8;
 
 #[derive(Debug, Default)]
@@ -129,7 +128,7 @@ impl LogStore {
         }
         if let Some(bytes) = slot(SETTINGS) {
             let (generation, settings) = codec::decode(bytes).map_err(|_| bad_slot())?;
-            // A mismatch means that a release which ignores these settings has run since.
+            // A mismatch means that 0.2.0, which preserves but ignores this slot, has run since.
             memory.settings = (memory.generation == generation).then_some(settings);
         }
         if let Some(Ok((generation, level))) = slot(FIRST_LEVEL).map(|it| codec::decode(it))

@@ -3,9 +3,9 @@
 //! Asks the members and proposes the entry; `keyspace/cluster.rs` applies it. Invariant: nothing
 //! enters the log that a member cannot read.
 //!
-//! The leader asks the members directly, because old releases could not read a log entry that says
-//! what each member supports. The price is that a silent member delays the rise, and that a node
-//! which is rolled back to an older release just then is refused.
+//! The leader asks the members directly, because the log has no entry that says what each member
+//! supports. The price is that a silent member delays the rise, and that a node which is rolled
+//! back to an older release just then is refused.
 //!
 //! ```text
 //! a request above the level ─► members.rs: all support it?
@@ -126,7 +126,7 @@ impl Requests {
     async fn request_level(&self, level: Level) -> Result<(), String> {
         loop {
             if let Some((leader, placement)) = self.observers.leader() {
-                // Check here first: a leader of release 0.2.0 does not understand the request.
+                // Check here first, so that a request which must fail costs the leader no review.
                 Members::ask(self, None).await.check_level(level)?;
                 let answer = if leader == self.replica.node {
                     Ok(review::raise(self, level).await)

@@ -502,7 +502,7 @@ impl View {
             return is_later
                 && !record.position.holders.iter().all(|(it, _)| self.has_replied(*it));
         }
-        // A copy of an earlier release lists no holders, so use those of older records.
+        // A file of release 0.3.0 or earlier lists no holders, so use those of older records.
         is_later || record.compare(base).is_ge() || base.position.voters.is_empty()
     }
 

@@ -1,10 +1,9 @@
 //! Decides whether the survivors may restart the cluster when lock files prove that a majority of
 //! the voters has died on this machine, and which of them does. It does no I/O.
 //!
-//! This is the decision of `fast_path`, and is compatible with release 0.2.0. If it halts,
-//! `decision` takes over. Invariant: survivors continue only if all live nodes have promised to
-//! follow the same one, and the dead cannot have moved the votes elsewhere while this node was cut
-//! off.
+//! This is the decision of `fast_path`. If it halts, `decision` takes over. Invariant: survivors
+//! continue only if all live nodes have promised to follow the same one, and the dead cannot have
+//! moved the votes elsewhere while this node was cut off.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
