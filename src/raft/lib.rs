@@ -18,11 +18,6 @@
 //! Start with `requests/mod.rs` for the steps of a write and of a read, `replica/cluster_time.rs`
 //! for the clocks, and `observers/mod.rs` for observers.
 //!
-//! This crate has layers of its own: `session`, `replica`, `observers` and `requests`, from the
-//! lowest to the highest. The shared struct of each layer holds the lower ones in named fields, so
-//! the compiler refuses a call to a higher layer. That makes some expressions longer. The `cluster`
-//! crate is built in the same way.
-//!
 //! | folder | owns |
 //! |---|---|
 //! | `session` | this node's pending requests, and what its callers have bound |
@@ -36,11 +31,9 @@
 //! | where is | place |
 //! |---|---|
 //! | eviction | when and how much: `src/raft/requests/eviction.rs`; which keys: `src/data/keyspace/eviction`; reports of reads: `src/node/cache.rs` |
-//! | where is a vote counted | in openraft, which `src/raft/replica/engine.rs` sets up |
+//! | the count of votes | in openraft, which `src/raft/replica/engine.rs` sets up |
 //! | what a leader sends at once, and what a follower may conclude | `src/raft/replica/outbox.rs`, `src/raft/replica/acks.rs` |
 //! | who feeds an observer | `src/raft/observers/sources.rs` |
-//! | a store | who may serve: `src/raft/replica/serving_permit.rs`; who continues: `src/cluster/recovery/machine/decision/store.rs`, `src/cluster/recovery/machine/acquisition.rs`; the setting: `src/node/store.rs` |
-//! | what happens when two clusters meet | who yields: `src/raft/replica/history.rs`; how: `src/cluster/recovery/machine/moves.rs`; the merge: `src/node/fleet/merge.rs`; what is safe to carry over: `src/data/keyspace/snapshot/merge.rs` |
 //! | what a test can watch | `src/raft/replica/test_hook.rs` |
 
 #![expect(
@@ -54,6 +47,11 @@
 
 pub mod config;
 pub mod error;
+
+// This crate has layers of its own: `session`, `replica`, `observers` and `requests`, from the
+// lowest to the highest. The shared struct of each layer holds the lower ones in named fields, so
+// the compiler refuses a call to a higher layer. That makes some expressions longer. The `cluster`
+// crate is built in the same way.
 pub mod observers;
 pub mod replica;
 pub mod requests;

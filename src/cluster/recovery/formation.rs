@@ -103,6 +103,9 @@ async fn initialize(
 ///
 /// A restored cluster replaces only clusters that began before it. So it is dated after `latest`,
 /// the start of the newest known cluster in Unix milliseconds, even if the local clock is behind.
+///
+/// A restore drops the attachment that its backup has. With a store, it waits for the lease, stores
+/// its snapshot, and takes the head.
 pub(crate) fn restore(
     shared: &Recovery,
     (index, mut keyspace): (u64, Keyspace),
@@ -240,6 +243,10 @@ async fn await_store_retry(shared: &Recovery, error: &quorate_disk::object_store
 }
 
 /// Begins an empty cluster by creating the store's head, which only one founder can do.
+///
+/// The founder stores an empty snapshot, takes the absent head, and begins attached, at feature
+/// level 5 (`driver/lease.rs`). If a seed is silent, the new cluster is provisional, as it is
+/// without a store.
 async fn bootstrap_with_store(
     shared: &Recovery,
     remote: &Remote,

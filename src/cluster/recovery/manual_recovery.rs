@@ -153,6 +153,10 @@ fn refusal(reason: impl ToString) -> Refusal {
 }
 
 /// Takes the store's head if that can be read. Otherwise the operator's word replaces the lease.
+///
+/// If the store answers, this refuses until the lease has expired. Otherwise it needs a copy on a
+/// machine. It then keeps the tenure, skips only ten epochs, empties the state's ticket list, and
+/// allows a round of outage promises.
 async fn recover_with_store(
     shared: &Arc<Recovery>,
     mode: RecoveryMode,

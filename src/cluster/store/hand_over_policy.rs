@@ -16,25 +16,6 @@
 //!    if one has announced itself (`successor.rs`), or if it is the only container and the store
 //!    keeps refusing its key (`outage.rs`).
 //!
-//! # Comparing needs
-//!
-//! A process asks only when it could serve at once (`src/node/hosting/start.rs`), and can write to
-//! the store. The holder hands over if the asker is in a higher row of this table than the holder
-//! is. `activity.rs` tracks the facts.
-//!
-//! | need | the asker | the holder |
-//! |---|---|---|
-//! | `Deploy` | has never served, and belongs to another deployment | never has this need |
-//! | `NewPlayers` | keeps getting new players | has had a new player in the last 10 s, or has just got the lease |
-//! | `Players` | has got one new player, had players when its own lease expired, or has never served | has had a player in the last 10 s |
-//! | `Listening` | listens for players | has listened in the last 20 s |
-//! | `None` | has none of these reasons | has not listened for 20 s |
-//!
-//! If the holder does not listen, its predecessor asks before other processes do. A platform gets
-//! 15 s to switch its traffic after a hand-over, so the former holder ignores the players who reach
-//! it in that time. Where a platform names no deployment, the host name stands for it, and the host
-//! from which the holder has taken over does not count as a deploy.
-//!
 //! Invariant: the comparison decides only who serves. The lease keeps two processes from serving at
 //! once, whatever is decided here, because the holder stops and stores its last write before it
 //! releases the lease.
@@ -80,6 +61,23 @@ pub(super) enum Arrivals {
 }
 
 /// How much a process needs the lease, from the least to the most. The greater need gets it.
+///
+/// A process asks only when it could serve at once (`src/node/hosting/start.rs`), and can write to
+/// the store. The holder hands over if the asker is in a higher row of this table than the holder
+/// is. `activity.rs` tracks the facts.
+///
+/// | need | the asker | the holder |
+/// |---|---|---|
+/// | `Deploy` | has never served, and belongs to another deployment | never has this need |
+/// | `NewPlayers` | keeps getting new players | has had a new player in the last 10 s, or has just got the lease |
+/// | `Players` | has got one new player, had players when its own lease expired, or has never served | has had a player in the last 10 s |
+/// | `Listening` | listens for players | has listened in the last 20 s |
+/// | `None` | has none of these reasons | has not listened for 20 s |
+///
+/// If the holder does not listen, its predecessor asks before other processes do. A platform gets
+/// 15 s to switch its traffic after a hand-over, so the former holder ignores the players who reach
+/// it in that time. Where a platform names no deployment, the host name stands for it, and the host
+/// from which the holder has taken over does not count as a deploy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
     None,

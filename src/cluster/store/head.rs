@@ -49,7 +49,8 @@ pub struct Head {
     /// The writer's term and id. `None` after an acquisition.
     pub(crate) leader: Option<(u64, NodeId)>,
     pub hold: Hold,
-    /// The number of acquisitions of a held head.
+    /// The number of acquisitions of a held head. The epochs of claims follow the time, and each
+    /// such acquisition moves them an hour ahead, so that they also exceed those of lost claims.
     pub(crate) acquisitions: u64,
     pub(crate) ticket_list: Vec<Ticket>,
     pub chain: Chain,

@@ -10,55 +10,6 @@
 //!
 //! Invariant: a process never gives this promise while its own attempt to take the lease may still
 //! succeed.
-//!
-//! # A round of promises
-//!
-//! The leader asks for promises when a renewal is late and less than 4 s of its permit are left. If
-//! the holders of all tickets on the state's list give one, the permit lasts for 7 s from before
-//! the round began.
-//!
-//! - Before a round, a majority confirms the leader, and the leader applies the log up to that
-//!   point. So a leader without a majority lets its permit run out.
-//! - A process gives a promise only to its own tenure.
-//! - A leader begins a round only if it, or a running follower, has had a permit with the current
-//!   permit id. So a start from old disks needs the store.
-//! - If the permit has already run out, the leader first tries the store for 2 s.
-//! - There is no round while a node outside the cluster waits for the lease (`successor.rs`).
-//!
-//! # A refused key
-//!
-//! A cluster plays on through an outage, which ends by itself. A refusal of its key ends only with
-//! a deploy. If the new container cannot reach the old one, it could neither tell that one to stop
-//! nor get its writes, so all that was played meanwhile would be lost. A holder therefore stops if
-//! the store keeps refusing its key, it is the only container (off the known platforms, the only
-//! process), its URL names no other machine, and it has neither a data folder nor a platform's
-//! private network. The price is that an expired key stops such a game.
-//!
-//! Such a holder stops taking writes and joins 2 s after the first refusal. Running matches go on,
-//! but are not saved, and the next deploy continues from the stored copy. `quorate recover` makes
-//! the holder serve without the store, but that deploy then loses all those writes.
-//!
-//! Every other cluster keeps serving, and a deploy with a valid key loses nothing if the new nodes
-//! can reach the old ones. Several processes on one machine must therefore be restarted on that
-//! machine. A new container that cannot reach them would serve beside them, without their writes.
-//!
-//! # The ticket list
-//!
-//! Only voters get tickets. The list in the replicated state must include every ticket on the
-//! head's list that can still be used, so the two change in this order:
-//!
-//! - A ticket enters the state's list first, and only while renewals succeed. The next renewal adds
-//!   it to the head.
-//! - The ticket of a node that has lost its vote or its session leaves the head's list first. The
-//!   leader then removes it from the state's list, in the same term.
-//! - A process waives its ticket when it leaves, and with its first outage promise. The leader
-//!   removes a waived ticket without the store. So about 3 s into an outage the list is empty, and
-//!   the cluster survives every fault that it would survive without a store.
-//! - With an even number of voters, as on two machines, the voters promise without waiving. Either
-//!   machine can then take over, even if the other has lost the store first.
-//! - The ticket of a process that is proven dead is removed too, but only if the leader has a
-//!   permit *after* it has learnt of the death. Otherwise that process may have begun a tenure
-//!   before it ended.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -92,7 +43,8 @@ impl FleetStore {
     }
 
     /// Promises `tenure` not to take the head for [`LAPSE_TIME`], and never to take it with the
-    /// ticket `waived`. Returns this process's ticket from now on, or `None` if it refuses.
+    /// ticket `waived`. Returns this process's ticket from now on, or `None` if it refuses, as it
+    /// does for any tenure but its own.
     pub(crate) fn give_outage_promise(
         &self,
         tenure: FormationId,
@@ -129,8 +81,14 @@ impl FleetStore {
         self.outage_promises.lock().is_acquiring = false;
     }
 
-    /// Returns for how long the store has refused this node's key, if it must stop for that. The
-    /// deploy that brings a new key could neither tell this node, nor get its writes.
+    /// Returns for how long the store has refused this node's key, if it must stop for that.
+    ///
+    /// A cluster plays on through an outage, which ends by itself. A refusal of its key ends only
+    /// with a deploy. If the new container cannot reach the old one, it could neither tell that one
+    /// to stop nor get its writes, so all that was played meanwhile would be lost. A holder
+    /// therefore stops if the store keeps refusing its key, it is the only container (off the known
+    /// platforms, the only process), its URL names no other machine, and it has neither a data
+    /// folder nor a platform's private network. The price is that an expired key stops such a game.
     pub(super) fn locked_out_for(&self) -> Option<Duration> {
         let is_refused_now = self.is_key_refused();
         let since = {
@@ -145,6 +103,23 @@ impl FleetStore {
         (self.options().may_be_unreachable && has_only_copy).then(|| since.elapsed())
     }
 
+    /// Returns the tickets that the replicated state lists.
+    ///
+    /// Only voters get tickets. The list in the replicated state must include every ticket on the
+    /// head's list that can still be used, so the two change in this order:
+    ///
+    /// - A ticket enters the state's list first, and only while renewals succeed. The next renewal
+    ///   adds it to the head.
+    /// - The ticket of a node that has lost its vote or its session leaves the head's list first.
+    ///   The leader then removes it from the state's list, in the same term.
+    /// - A process waives its ticket when it leaves, and with its first outage promise. The leader
+    ///   removes a waived ticket without the store. So about 3 s into an outage the list is empty,
+    ///   and the cluster survives every fault that it would survive without a store.
+    /// - With an even number of voters, as on two machines, the voters promise without waiving.
+    ///   Either machine can then take over, even if the other has lost the store first.
+    /// - The ticket of a process that is proven dead is removed too, but only if the leader has a
+    ///   permit *after* it has learnt of the death. Otherwise that process may have begun a tenure
+    ///   before it ended.
     pub(super) fn ticket_list(&self) -> Vec<Ticket> {
         self.permit().attachment().map(|it| it.ticket_list.clone()).unwrap_or_default()
     }
@@ -215,6 +190,14 @@ fn may_use_promises(leadership: &Leadership) -> bool {
 }
 
 /// Keeps the leader's permit alive while renewals do not.
+///
+/// The leader begins a round of promises when a renewal is late and less than 4 s of its permit are
+/// left, with these exceptions:
+///
+/// - It does so only if it, or a running follower, has had a permit with the current permit id. So
+///   a start from old disks needs the store.
+/// - If the permit has already run out, the leader first tries the store for 2 s.
+/// - There is no round while a node outside the cluster waits for the lease (`successor.rs`).
 pub(super) async fn run(leadership: &Leadership) {
     let store = &leadership.store;
     let inherited_until = store.replica.clock.elapsed() + store.replica.permit_left();
@@ -291,6 +274,10 @@ async fn step(leadership: &Leadership, needs_round: bool) -> Result<(), Error> {
 }
 
 /// Asks all holders for a promise, and extends the permit if all give one. Returns their answers.
+///
+/// The permit then lasts for 7 s from before the round began. A majority first confirms the leader,
+/// and the leader applies the log up to that point. So a leader without a majority lets its permit
+/// run out.
 async fn round(leadership: &Leadership) -> Result<Vec<(Ticket, Option<Ticket>)>, Error> {
     let store = &leadership.store;
     let start = store.replica.clock.elapsed();

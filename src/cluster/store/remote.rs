@@ -3,6 +3,29 @@
 //!
 //! Invariant: each write of the head goes through [`Remote::write`], which keeps to the provider's
 //! limit on the rate of writes to one object.
+//!
+//! # The objects in a store
+//!
+//! | object | contents | file |
+//! |---|---|---|
+//! | `head` | The lease, and the current and the previous chain. The lease is `held`, `released` or `retired`. The head also has a sequence number, the tenure, the writer's formation, term and id, the ticket list, the number of acquisitions that may have lost writes, the services that own the store, whether the holder's server listens, and the kernel locks of a holder that is the only replica. | `head.rs` |
+//! | `head.spare` | A copy of the head from after the last snapshot or change of leader, which an operator can copy over a damaged head. A conditional write replaces it, and only with a higher sequence number. | `remote.rs` |
+//! | `head.waiting` | The notice of a node that reaches no cluster and waits for the lease. | `successor.rs` |
+//! | `head.asking` | A process's request that the holder hand the lease over. | `request.rs` |
+//! | `head.seeds` | The replicas' addresses, and a hash of their service. | `addresses.rs` |
+//! | `head.analysis` | A cache for the analysis of a game's code. Any process of the fleet may replace it, and nothing depends on it. | `cache.rs` |
+//! | `data/SEQUENCE-ID/NUMBER` | Up to 4 MiB of a snapshot, or of the committed entries after it. `ID` is random, and has 16 hexadecimal digits. A name never gets other contents. | `chain.rs` |
+//! | `history/END-SEQUENCE-SECONDS` | The record of a chain that has been replaced. The name gives the time up to which that chain was the cluster's state, the sequence number of its snapshot, and how long it is kept. | `archive.rs` |
+//! | `check/ID` | A short-lived object on which a process tests conditional writes. | `src/disk/object_store/check.rs` |
+//!
+//! Objects are written before the head that names them, and every head has a chain. All objects
+//! except those in `check/` are encrypted and bound to their names. Each chain has a random key,
+//! which is in the head, and any of the writer's secrets opens the head. So the next renewal
+//! completes a change of secret; see `format.rs`.
+//!
+//! In a folder, each object is a file with `+` in place of each slash. The folder also has `.work`
+//! and `.lock`, which make writes atomic (`src/disk/object_store/folder.rs`), and `.holder`
+//! (`src/disk/locks/kernel.rs`).
 
 use std::sync::Arc;
 

@@ -16,41 +16,10 @@
 //! The one exception is a read that shows the very bytes of a write that is being repeated, which
 //! proves that this write has landed.
 //!
-//! Before its first renewal, a leader compares a chain of its own formation with its log. If the
-//! chain is longer, or ends with an entry of another leader than the log has there, the disks have
-//! gone back to an earlier state. The process then never renews that head, and `quorate recover`
-//! refuses too.
-//!
-//! # Adding and removing a store
-//!
-//! - A new fleet stores an empty snapshot, takes the absent head, and begins attached, at feature
-//!   level 5 (`src/cluster/recovery/driver/lease.rs`). Of two founders, only one wins. If a seed is
-//!   silent, the new cluster is provisional, as it is without a store. With `bootstrap_expect`, it
-//!   attaches like a running fleet.
-//! - When a running fleet gets the setting, the leader waits until all replicas have the same
-//!   address. It then stores a snapshot, creates the head, renews it, and logs the attachment.
-//!   Until then it reports a problem.
-//! - A node that lacks the setting uses the address in the state or in its journal, with its own
-//!   credentials.
-//! - When no replica has the setting any more, the leader marks the head as retired, and then
-//!   detaches. The copy of a retired head is stale, so only `quorate restore` reads it. A running
-//!   cluster of the same lineage may attach to it again.
-//! - A running fleet that finds another fleet's head stays detached and reports that, even if the
-//!   head comes from a later restore. New nodes with another secret or cluster name wait. With the
-//!   same secret and name, they count as the same fleet, and wait while the head is being renewed.
-//! - The head of a cluster that has yielded to this one is replaced after 9 s without a renewal,
-//!   provided that a running replica has brought along and merged a state as new as that head's
-//!   chain. Otherwise it counts as another fleet's head.
-//! - A restore drops the attachment that its backup has. It waits for the lease, stores its
-//!   snapshot, and takes the head.
-//!
-//! # A faulty head
-//!
-//! | finding | what the leader does |
-//! |---|---|
-//! | The head is older than one that the store has confirmed to this leader. | It continues the chain of that head, with its own tenure and higher sequence numbers, and stores a new snapshot. |
-//! | The head is gone or damaged. | If it has a permit, it writes the head anew, with a new snapshot. |
-//! | The head looks intact, but none of the leader's secrets opens it. | It leaves the head alone, and reports that. |
+//! A node that lacks the store's setting uses the address in the state or in its journal, with its
+//! own credentials. A new node with another secret or cluster name than the head's waits. With the
+//! same secret and name, it counts as part of the same fleet, and waits while the head is being
+//! renewed.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -178,6 +147,18 @@ impl Renewal<'_> {
             || !store.new_tickets().is_empty()
     }
 
+    /// Renews the head, or deals with what the store has in its place.
+    ///
+    /// | finding | what the leader does |
+    /// |---|---|
+    /// | The head is older than one that the store has confirmed to this leader. | It continues the chain of that head, with its own tenure and higher sequence numbers, and stores a new snapshot. |
+    /// | The head is gone or damaged. | If it has a permit, it writes the head anew, with a new snapshot. |
+    /// | The head looks intact, but none of the leader's secrets opens it. | It leaves the head alone, and reports that. |
+    /// | The head is another fleet's, even one from a later restore. | It stays detached, and reports that. |
+    /// | The head is retired, and of this lineage. | A detached cluster may attach to it again. |
+    ///
+    /// When no replica has the setting any more, the leader marks the head as retired, and then
+    /// detaches. The copy of a retired head is stale, so only `quorate restore` reads it.
     async fn step(&mut self) -> Result<ControlFlow<()>, Error> {
         let leadership = self.leadership;
         let store = &leadership.store;
@@ -253,6 +234,9 @@ impl Renewal<'_> {
     /// Succeeds if the head of another lineage may be replaced: its cluster has yielded to this one
     /// with all stored writes, and its lease has lapsed. A node that began empty behind a cut would
     /// otherwise keep its fleet out of the store.
+    ///
+    /// That takes 9 s without a renewal, and a running replica that has brought along and merged a
+    /// state as new as that head's chain. Otherwise it counts as another fleet's head.
     async fn await_abandoned(
         &self,
         remote: &Remote,
@@ -272,6 +256,11 @@ impl Renewal<'_> {
 
     /// Fails if the chain has entries that this leader lacks, as after a start from an old image of
     /// a disk. `base` must have been read before a majority confirmed `committed`.
+    ///
+    /// Before its first renewal, a leader compares a chain of its own formation with its log. If
+    /// the chain is longer, or ends with an entry of another leader than the log has there, the
+    /// disks have gone back to an earlier state. The process then never renews that head, and
+    /// `quorate recover` refuses too.
     fn check_chain(&mut self, base: &Head, committed: u64) -> Result<(), Error> {
         let leadership = self.leadership;
         if leadership.written.borrow().is_some() {
@@ -293,6 +282,11 @@ impl Renewal<'_> {
         Ok(())
     }
 
+    /// Fails unless a running fleet may begin to use the store: all replicas must have its address.
+    ///
+    /// The leader then stores a snapshot, creates the head, renews it, and logs the attachment.
+    /// Until then it reports a problem. A cluster that begins with `bootstrap_expect` attaches in
+    /// this way too.
     fn check_attach(&self) -> Result<(), Error> {
         let store = &self.leadership.store;
         if store.replica.state.level() < Level::V0_5 {

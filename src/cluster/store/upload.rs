@@ -9,33 +9,12 @@
 //! (`src/raft/observers/compaction.rs`). A new leader continues the chain that it finds, and so
 //! does the founder of a formation that has loaded the chain (`recovery_edits.rs`).
 //!
-//! # Entries
-//!
 //! At each upload interval, which is `store_loss` less 0.6 s, the leader adds the new entries to
 //! the chain and renews the head. The head carries the newest entries itself, *inline*, so an
 //! upload is usually a single request. A second request moves them into an object of their own
 //! after 30 s, or once the heads have carried 256 KiB of them in all. A cluster that writes more
 //! than about 100 KB a second therefore makes two requests for each upload. A released head has no
 //! inline entries.
-//!
-//! # Snapshots
-//!
-//! A new snapshot is due when the entries would slow a start down too much for a state of that
-//! size, which is so if any of these holds:
-//!
-//! - They exceed both 16 MiB and the last snapshot.
-//! - They have one object for each 64 KiB of that snapshot. That limit is at least 64 objects, and
-//!   at most 2,000.
-//! - Applying them has taken 0.5 s, plus as much for each 2 MiB of the snapshot.
-//!
-//! It is also due in these cases:
-//!
-//! - The formation is new, and has not continued the chain.
-//! - The log no longer reaches back to the end of the chain.
-//! - The chain has 32 runs of objects. Each leader begins one.
-//! - An object of the chain is missing or damaged (`audit.rs`).
-//! - The store has no room for more entries. In a folder, that counts from when they exceed both
-//!   their snapshot and the free room.
 //!
 //! Renewals and the old chain go on while a snapshot is written. It is encoded part by part, and is
 //! dropped if a part cannot be written for 60 s.
@@ -109,6 +88,24 @@ impl Tail {
         }
     }
 
+    /// Returns `true` if a new snapshot is due.
+    ///
+    /// That is so when the entries would slow a start down too much for a state of that size, which
+    /// any of these shows:
+    ///
+    /// - They exceed both 16 MiB and the last snapshot.
+    /// - They have one object for each 64 KiB of that snapshot. That limit is at least 64 objects,
+    ///   and at most 2,000.
+    /// - Applying them has taken 0.5 s, plus as much for each 2 MiB of the snapshot.
+    ///
+    /// It is also due in these cases:
+    ///
+    /// - The formation is new, and has not continued the chain.
+    /// - The log no longer reaches back to the end of the chain.
+    /// - The chain has 32 runs of objects. Each leader begins one.
+    /// - An object of the chain is missing or damaged (`audit.rs`).
+    /// - The store has no room for more entries. In a folder, that counts from when they exceed
+    ///   both their snapshot and the free room.
     fn needs_snapshot(&self, leadership: &Leadership) -> bool {
         let Chain { snapshot, entries: runs, .. } = &self.chain;
         let objects_max = snapshot.bytes / SNAPSHOT_BYTES_PER_OBJECT;

@@ -4,7 +4,7 @@
 //!
 //! A fleet can split if `lost_majority=continue` lets both sides of a partition serve, if an operator
 //! begins an empty cluster while a seed does not answer, or if DNS drops a running node during
-//! a partition. `src/cluster/recovery/machine/moves.rs` says which side yields, and
+//! a partition. `src/cluster/recovery/machine/decision` says which side yields, and
 //! `src/data/keyspace/snapshot/merge.rs` compares the two states. Invariant: a merge ends only when
 //! every change is in the state or in a file.
 //!

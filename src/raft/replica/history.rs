@@ -9,7 +9,7 @@
 //!
 //! When two clusters meet, a fixed rank decides which one yields. Their size or load would change
 //! while they compare them, and both could then yield. The price is that an old cluster of one node
-//! beats a young one of thirty. `src/cluster/recovery/machine/moves.rs` has the full rules.
+//! beats a young one of thirty. `src/cluster/recovery/machine/decision` has the full rules.
 
 use quorate_base::ids::{Branch, FormationId};
 use serde::{Deserialize, Serialize};

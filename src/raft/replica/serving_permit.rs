@@ -1,9 +1,13 @@
 //! Tracks until when this node may serve under its cluster's lease in the object store. Until that
 //! time, its *permit*, no other side of a partition can serve.
 //!
-//! `cluster/store` obtains permits, and the leader checks one for each batch and read. Times are
-//! those of `Clock::elapsed`, which counts a suspend. Without a store, the check is one atomic
-//! load.
+//! `cluster/store` obtains permits. Times are those of `Clock::elapsed`, which counts a suspend.
+//! Without a store, the check of a permit is one atomic load.
+//!
+//! The leader of an attached cluster accepts a batch of writes or confirms a read only while it has
+//! a permit for the attachment's permit id. That check only reads a clock. A call that has passed
+//! it may be answered later, like any call with a slow reply. The leader's own entries, such as
+//! changes of sessions, of voters and of the ticket list, need no permit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -12,43 +12,10 @@
 //! decision. If the reply is lost, it repeats the write until the version has changed, and has won
 //! if the head then has its random number (`src/cluster/recovery/driver/lease.rs`).
 //!
-//! The new head keeps the chains, and gives tickets to all nodes in view. If the newest copy is on
-//! a node without a ticket, a node that has one takes the head just to give out tickets, which
-//! costs another 9 s.
-//!
-//! The new formation stays on the same branch, and skips 1,000 epochs beyond the head's. So it
-//! replaces the old formation, and a formation's epoch shows its tenure. For the same reason, a
-//! formation that begins without an acquisition never builds on an epoch that is more than 500
-//! ahead of its copy, such as one that was promised to a node that meant to take the head.
-//!
 //! A replica that reads a head of a later tenure drops its permit, and gives no more outage
 //! promises. It keeps its log until it meets the new formation, since the node that took the head
 //! may have died. If it is stopped meanwhile, it waits for no election. A leader leaves its
 //! formation at once, and the data that differs is saved in a file instead of being merged.
-//!
-//! # What an acquisition can lose
-//!
-//! An acquisition loses exactly the acknowledged writes that are neither in the chain nor in a copy
-//! that the acquiring node can reach. It reports the time up to which its state is complete.
-//!
-//! | event | what is lost |
-//! |---|---|
-//! | The cluster stops in an orderly way. | Nothing. |
-//! | At least half of the voters survive, such as either of two machines. | Nothing. |
-//! | Most voters die. | The writes that no survivor has received, and at most the age of the stored copy. |
-//! | All nodes die with their disks. | The age of the stored copy, which is an upload interval and one or two requests. It is more while the store fails, and until a new formation that could not continue the chain has stored its snapshot. |
-//! | Most voters are cut off from the acquiring node and from the store. | The writes that this node had not received, and those that the voters accept for up to 7 s after the cut. |
-//!
-//! Granting a lock is a write. If that write survives, the lock keeps its holder and its
-//! deadline. **A lock whose grant is lost can be granted again before its deadline.** Its first
-//! holder can no longer write or extend it, but may still act on outside systems. Preventing that
-//! would put the store into the path of every grant, or refuse all grants after an acquisition for
-//! as long as the longest lock can last. On exactly two machines it cannot happen once both vote,
-//! because they get the same number of votes, and so every majority includes both.
-//!
-//! A claim has an epoch for this purpose, by which outside systems can refuse a former holder. The
-//! epochs of claims follow the time, and each acquisition of a held head moves them an hour ahead,
-//! so they also exceed those of lost claims.
 
 use std::time::Duration;
 
@@ -68,6 +35,11 @@ use crate::store::remote::Found;
 
 /// The epochs that an acquisition skips, so that no formation of the old tenure reaches the new
 /// one.
+///
+/// The new formation stays on the same branch, and skips 1,000 epochs beyond the head's. So it
+/// replaces the old formation, and a formation's epoch shows its tenure. For the same reason, a
+/// formation that begins without an acquisition never builds on an epoch that is more than 500
+/// ahead of its copy, such as one that was promised to a node that meant to take the head.
 pub(super) const SKIPPED_EPOCHS: u64 = 1_000;
 
 /// The read of the store's head that a decision rests on.
@@ -115,6 +87,9 @@ impl StoreRead {
     ///
     /// All nodes in view get a ticket, so that they can go on if this one dies. The first renewal
     /// removes those tickets before the new formation serves.
+    ///
+    /// The new head keeps the chains. If the newest copy is on a node without a ticket, a node that
+    /// has one takes the head just to give out tickets, which costs another 9 s.
     pub(super) fn acquisition(
         &self,
         view: &View,
@@ -231,6 +206,11 @@ impl Machine {
     }
 
     /// Says up to when the state is complete.
+    ///
+    /// An acquisition loses exactly the acknowledged writes that are neither in the chain nor in a
+    /// copy that this node can reach; docs/fleet/persistence.md has the cases. The grant of a lock
+    /// can be among them. Preventing that would put the store into the path of every grant, or
+    /// refuse all grants after an acquisition for as long as the longest lock can last.
     pub(super) fn report_acquisition(&mut self, store_read: &StoreRead, view: &View, plan: &Plan) {
         let store = &store_read.address;
         let is_stored = store_read.chain.as_ref().is_some_and(|it| it.record() == plan.copy);

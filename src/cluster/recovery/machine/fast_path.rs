@@ -7,59 +7,8 @@
 //! process, and starts a new engine as the only voter of the next epoch. The others take its
 //! snapshot, and keep their sessions. `quorate recover` restarts a cluster in the same way.
 //!
-//! # Other founders
-//!
-//! The fast path asks only members, and the slow path only nodes that answer, so their founders may
-//! not meet. But the slow path needs the promise of a process on the dead voters' machine, which is
-//! this one. Both promises go into the machine's folder before their founder has that folder read,
-//! so at least one founder finds the other. The slow path then needs the promise of the survivor,
-//! and the fast path leaves the recovery to the slow path.
-//!
-//! That holds however long either founder stalls. A new process that finds the survivor's promise
-//! waits until the survivor answers or is proven dead, and a node gives no promise while it is
-//! founding. A survivor that finds the other promise withdraws its own. It then follows the other
-//! founder, or the nodes compare their copies.
-//!
-//! A process that cannot write to the folder reports that and still continues, so that a full disk
-//! does not halt the cluster. The other founder cannot find it then, and cannot find a survivor of
-//! release 0.6 or earlier either. If both begin, one formation replaces the other, and the writes
-//! that the replaced one has acknowledged meanwhile are lost.
-//!
-//! # Takeover
-//!
-//! If a cluster's two voters share a host and have no data folder, and one does not answer for
-//! `session_timeout`, the other continues alone. It first *claims* the formation, by creating a
-//! file that is named after it in the lock folder. The silent voter follows when it wakes. At most
-//! one of them continues, and it has every acknowledged write. Why this holds when voter A takes
-//! over from voter B:
-//!
-//! 1. Each acknowledged write and each vote needed both. So A has every acknowledged write, and
-//!    without A, B cannot commit, elect, confirm a read or change the voters. This holds once A has
-//!    the entry that makes the second of them a voter: every earlier entry is in A's log, and every
-//!    later one needs A.
-//! 2. A stops its engine first. An entry that is not in its log by then is never acknowledged. A
-//!    keeps its whole log, including entries that B may find committed when it wakes.
-//! 3. Only then does A check that the newest membership in its log has just these two, and that A
-//!    stays a voter. Then it claims the formation. The operating system lets one claim succeed. The
-//!    loser restarts its engine unchanged, finds the claim, and follows. This relies on
-//!    `voters::plan`: a change of voters that has begun is finished, never undone.
-//! 4. B sees the claim whenever it wakes. It discards its state only once A answers as a member of
-//!    the next formation.
-//! 5. If A dies while no other node has its state, the claim is void and B continues: with A's
-//!    journal if there is one, else without A's later writes. If other nodes may have that state, B
-//!    waits for them or for an operator.
-//!
-//! Some further cases:
-//!
-//! - If B leads, it may be serving reads on a lease from A. A waits with its claim until that lease
-//!   has ended.
-//! - If B led with writes in flight, those in A's log take effect once, because the sessions keep
-//!   their replies. The others are sent again in B's session, or B's callers are told that the
-//!   outcome is unknown.
-//! - If B stays stopped for days, the claim stays for as long as B's process is alive. B removes it
-//!   once it has followed.
-//! - A claim cannot do harm after a reboot, because no in-memory node survives one, and each
-//!   formation has a random id. Old claims are removed after a day.
+//! [`Machine::has_overlooked`] explains how this path and the slow one avoid two founders. One of
+//! two voters on a host also continues alone if the other stalls; see [`Machine::take_over`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -209,6 +158,22 @@ impl Machine {
     }
 
     /// Returns `true` if `scan` names a node outside `surveyed` that may have gone on, or be about to.
+    ///
+    /// The fast path asks only members, and the slow path only nodes that answer, so their founders
+    /// may not meet. But the slow path needs the promise of a process on the dead voters' machine,
+    /// which is this one. Both promises go into the machine's folder before their founder has that
+    /// folder read, so at least one founder finds the other. The slow path then needs the promise
+    /// of the survivor, and the fast path leaves the recovery to the slow path.
+    ///
+    /// That holds however long either founder stalls. A new process that finds the survivor's
+    /// promise waits until the survivor answers or is proven dead, and a node gives no promise
+    /// while it is founding. A survivor that finds the other promise withdraws its own. It then
+    /// follows the other founder, or the nodes compare their copies.
+    ///
+    /// A process that cannot write to the folder reports that and still continues, so that a full
+    /// disk does not halt the cluster. The other founder cannot find it then. If both begin, one
+    /// formation replaces the other, and the writes that the replaced one has acknowledged
+    /// meanwhile are lost.
     pub(super) fn has_overlooked(
         &self,
         facts: &Facts,
@@ -233,6 +198,40 @@ impl Machine {
     }
 
     /// Continues without the other voter, unless that voter claims the formation first.
+    ///
+    /// If a cluster's two voters share a host and have no data folder, and one does not answer for
+    /// `session_timeout`, the other continues alone. It first *claims* the formation, by creating a
+    /// file that is named after it in the lock folder. The silent voter follows when it wakes. At
+    /// most one of them continues, and it has every acknowledged write. Why this holds when voter A
+    /// takes over from voter B:
+    ///
+    /// 1. Each acknowledged write and each vote needed both. So A has every acknowledged write, and
+    ///    without A, B cannot commit, elect, confirm a read or change the voters. This holds once A
+    ///    has the entry that makes the second of them a voter: every earlier entry is in A's log,
+    ///    and every later one needs A.
+    /// 2. A stops its engine first. An entry that is not in its log by then is never acknowledged.
+    ///    A keeps its whole log, including entries that B may find committed when it wakes.
+    /// 3. Only then does A check that the newest membership in its log has just these two, and that
+    ///    A stays a voter. Then it claims the formation. The operating system lets one claim
+    ///    succeed. The loser restarts its engine unchanged, finds the claim, and follows. This
+    ///    relies on `voters::plan`: a change of voters that has begun is finished, never undone.
+    /// 4. B sees the claim whenever it wakes. It discards its state only once A answers as a member
+    ///    of the next formation.
+    /// 5. If A dies while no other node has its state, the claim is void and B continues: with A's
+    ///    journal if there is one, else without A's later writes. If other nodes may have that
+    ///    state, B waits for them or for an operator.
+    ///
+    /// Some further cases:
+    ///
+    /// - If B leads, it may be serving reads on a lease from A. A waits with its claim until that
+    ///   lease has ended.
+    /// - If B led with writes in flight, those in A's log take effect once, because the sessions
+    ///   keep their replies. The others are sent again in B's session, or B's callers are told that
+    ///   the outcome is unknown.
+    /// - If B stays stopped for days, the claim stays for as long as B's process is alive. B
+    ///   removes it once it has followed.
+    /// - A claim cannot do harm after a reboot, because no in-memory node survives one, and each
+    ///   formation has a random id. Old claims are removed after a day.
     fn take_over(&mut self, context: &mut EventContext<'_>, other: NodeId) {
         let before = context.facts.formation();
         let next = before.next(self.rng.next_u64());

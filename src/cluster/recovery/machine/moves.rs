@@ -6,42 +6,8 @@
 //! established node with a data folder sets that folder aside only for a successor that has all of
 //! its acknowledged writes.
 //!
-//! # Which cluster yields
-//!
-//! When two clusters with a leader meet, one *yields*: its nodes join the other without a restart.
-//! The first of these rules that tells them apart decides. `decision` applies them, and
-//! `src/raft/replica/history.rs` has the ranks.
-//!
-//! 1. A later formation of the same branch *replaces* an earlier one, and so does a backup that was
-//!    restored after the other cluster began. The replaced state is obsolete, and is not merged.
-//! 2. A *pinned* cluster, which is usually one with a data folder, does not yield. The exception is
-//!    a lineage that began empty less than ten minutes ago. It still yields to an earlier lineage,
-//!    because it may have begun only because the machines with the state were down.
-//! 3. A *provisional* cluster, which began empty while a seed was silent, yields to another lineage
-//!    that is not provisional. Its nodes stop being ready as soon as they know of that lineage.
-//! 4. The younger lineage yields. Within a lineage, the side that has branched off more often
-//!    yields, and then the one with fewer survivors.
-//!
-//! If neither side may yield, all nodes report the split and an operator must choose: back up one
-//! cluster, stop it, and start its nodes with empty data folders.
-//!
-//! A node with a data folder that yields keeps its old files under names that begin with
-//! `yielded-`. If its cluster was replaced, the node stops instead, so that an operator decides
-//! about the data. There are two exceptions, in which it sets its files aside and follows: a
-//! store's lease has decided, or survivors have continued by themselves in a fleet with journals at
-//! feature level 4. The node tells such survivors from `quorate recover` by a mark in the
-//! formation's id, and by the 1,000 epochs that the command skips.
-//!
-//! # How a node yields
-//!
-//! A node that yields empties its log, and so forgets its votes. It may once have voted in the
-//! formation that it is joining. So it first has that formation's leader remove it and name a log
-//! index, and it answers no Raft message until it has a snapshot from that index or later.
-//! `destination.rs` covers the time until that snapshot arrives.
-//!
-//! A session's id is a log index, so the same id can belong to another node in the new formation. A
-//! node therefore sends no write and reports no death until the snapshot shows which sessions exist
-//! there. A leave that names another node's session does not end that session.
+//! When two clusters with a leader meet, one *yields*: its nodes drop their logs, and join the
+//! other without a restart. `prevails` in `decision` says which.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -285,6 +251,17 @@ impl Machine {
         }
     }
 
+    /// Yields to the cluster whose leader has admitted this node.
+    ///
+    /// A node that yields empties its log, and so forgets its votes. It may once have voted in the
+    /// formation that it is joining. So it first has that formation's leader remove it and name a
+    /// log index, and it answers no Raft message until it has a snapshot from that index or later.
+    /// `destination.rs` covers the time until that snapshot arrives.
+    ///
+    /// A session's id is a log index, so the same id can belong to another node in the new
+    /// formation. A node therefore sends no write and reports no death until the snapshot shows
+    /// which sessions exist there. A leave that names another node's session does not end that
+    /// session.
     pub(super) fn on_admitted(
         &mut self,
         context: &mut EventContext<'_>,
@@ -311,6 +288,13 @@ impl Machine {
     /// Returns `true` if an operator must decide what happens to this node's data folder.
     ///
     /// Otherwise in-memory voters have died, and `next` has continued with every acknowledged write.
+    ///
+    /// A node with a data folder that yields keeps its old files under names that begin with
+    /// `yielded-`. If its cluster was replaced, the node stops instead, so that an operator decides
+    /// about the data. There are two exceptions, in which it sets its files aside and follows: a
+    /// store's lease has decided, or survivors have continued by themselves in a fleet with
+    /// journals from feature level 4 on. The node tells such survivors from `quorate recover` by a
+    /// mark in the formation's id, and by the 1,000 epochs that the command skips.
     fn needs_operator(&self, facts: &Facts, next: FormationId) -> bool {
         // With a store, its lease has decided, and the files are set aside.
         if facts.store.is_attached {

@@ -1,51 +1,22 @@
 //! Decides what a node does after a restart, the loss of a majority or a split: keep serving, wait,
 //! join a running cluster, or restart the cluster from a copy of the state. It does no I/O.
 //!
-//! `slow_path` asks all living nodes for the records on their machines, and acts on the verdict.
-//! A *record* names a log position, and is a *copy* if the state at that position is available.
-//! Its *holders* are the voters and learners at that position. `src/cluster/recovery/mod.rs`
-//! defines the other terms, and `Record::compare` says which of two copies is newer.
+//! `slow_path` asks all living nodes for the records on their machines, and acts on the verdict. A
+//! *record* describes a copy of the state, or is evidence that one may exist. It has the formation,
+//! the term and index of the last entry, and the holders. A node keeps its record in its machine's
+//! folder even if it keeps no copy there. `Record::compare` says which of two copies is newer.
 //!
-//! Invariant: a history continues on its branch only from its newest copy, and only when every
-//! machine that may have a newer one has answered.
+//! The *holders* of a record are the nodes that may have later entries: the voters at that log
+//! position, and the learners with a session. A *learner* is a replica that is catching up in order
+//! to become a voter.
 //!
-//! # The rule
+//! A *provisional* cluster began empty while a seed was silent, and the seeds have not confirmed it
+//! yet. Another machine may have the real state. A *pinned* cluster is not provisional, and has a
+//! member with a data folder. It does not yield, with the exceptions that [`prevails`] lists.
+//! `src/cluster/recovery/mod.rs` defines the other terms.
 //!
-//! A full stop and a lost majority are treated alike. A node without a leader takes the first of
-//! these steps that applies:
-//!
-//! 1. It joins a cluster that has a leader, unless a copy replaces that cluster or belongs to a
-//!    lineage that ranks higher.
-//! 2. It waits for each holder of the newest copy, and of any later record. A holder is accounted
-//!    for if it answers, or if it has ended and its machine answers. No holder is needed if most
-//!    voters have stopped in order, because their journals then have every acknowledged write.
-//! 3. The node with the newest copy continues. It gets a promise from all nodes that answer,
-//!    decides again on their fresh records, and begins the next epoch as the only voter. If most
-//!    voters are running, they elect a leader instead.
-//! 4. If no node knows of a copy, an empty cluster may begin.
-//!
-//! This is safe because votes move only through the log. If the history continued after a record,
-//! one of that record's holders took part, and has a later record. A promise is a record too, whose
-//! only holder is the founder. A second founder must therefore ask the first.
-//!
-//! # When a branch begins
-//!
-//! In the following cases that argument fails, and the history may have continued elsewhere. The
-//! node then begins a new branch, so that a state that turns up later is merged instead of
-//! discarded. A pinned cluster never does so, and waits for an operator.
-//!
-//! | case | the node first waits |
-//! |---|---|
-//! | Half of the voters have lost their records or could not write them, or a record is newer than every copy, as when disks are lost. | for every replica with a session, and for every seed |
-//! | A holder stays away, and `lost_majority` is `continue`. | for `lost_majority_after` |
-//! | DNS has dropped the silent holders; see `removal.rs`. | for 2 s of such answers |
-//!
-//! `quorate recover` skips the wait and stays on the branch, so it replaces what the missing
-//! machines have.
-//!
-//! No timer ends a wait, because time shows nothing about the missing machine's data. The price is
-//! that a supervisor which starts machines one by one can stall after a crash of all voters. A
-//! majority would be enough then too if journals recorded entries before they are applied.
+//! [`decide`] has the rule. Invariant: a history continues on its branch only from its newest copy,
+//! and only when every machine that may have a newer one has answered.
 
 pub(crate) mod removal;
 pub(crate) mod store;
@@ -121,6 +92,23 @@ pub(crate) struct Plan {
 }
 
 /// Returns what this node should do next.
+///
+/// A full stop and a lost majority are treated alike. A node without a leader takes the first of
+/// these steps that applies:
+///
+/// 1. It joins a cluster that has a leader, unless a copy replaces that cluster or belongs to a
+///    lineage that ranks higher.
+/// 2. It waits for each holder of the newest copy, and of any later record. A holder is accounted
+///    for if it answers, or if it has ended and its machine answers. No holder is needed if most
+///    voters have stopped in order, because their journals then have every acknowledged write.
+/// 3. The node with the newest copy continues. It gets a promise from all nodes that answer,
+///    decides again on their fresh records, and begins the next epoch as the only voter. If most
+///    voters are running, they elect a leader instead.
+/// 4. If no node knows of a copy, an empty cluster may begin.
+///
+/// This is safe because votes move only through the log. If the history continued after a record,
+/// one of that record's holders took part, and has a later record. A promise is a record too, whose
+/// only holder is the founder. A second founder must therefore ask the first.
 ///
 /// A node without a leader considers the known copies before it joins a running cluster. That
 /// cluster may have begun empty while the machines with the state were down, and must then yield to
@@ -205,6 +193,21 @@ fn decide_with_leader(view: &View) -> Verdict {
 }
 
 /// Returns whether `other` yields to `one`, when both have a leader.
+///
+/// The first of these rules that tells them apart decides. `src/raft/replica/history.rs` has the
+/// ranks.
+///
+/// 1. A later formation of the same branch *replaces* an earlier one, and so does a backup that was
+///    restored after the other cluster began. The replaced state is obsolete, and is not merged.
+/// 2. A *pinned* cluster, which is usually one with a data folder, does not yield. The exception is
+///    a lineage that began empty less than ten minutes ago. It still yields to an earlier lineage,
+///    because it may have begun only because the machines with the state were down.
+/// 3. A *provisional* cluster, which began empty while a seed was silent, yields to another lineage
+///    that is not provisional. Its nodes stop being ready as soon as they know of that lineage.
+/// 4. The younger lineage yields. Within a lineage, the side that has branched off more often
+///    yields, and then the one with fewer survivors.
+///
+/// If neither side may yield, all nodes report the split, and an operator must choose.
 fn prevails(one: &Report, other: &Report) -> bool {
     let first = &one.history;
     let second = &other.history;
@@ -222,8 +225,24 @@ fn prevails(one: &Report, other: &Report) -> bool {
 /// Returns `None` if no state of it is left.
 ///
 /// The node waits for each holder that may have later entries, because continuing without them
-/// could lose acknowledged writes. If the wait is cut short or records were lost, the plan starts a
-/// branch. A state that turns up later then counts as diverged instead of obsolete.
+/// could lose acknowledged writes.
+///
+/// In these cases the history may have continued elsewhere. The node then begins a new branch, so
+/// that a state that turns up later is merged instead of discarded. A pinned cluster never does so,
+/// and waits for an operator.
+///
+/// | case | the node first waits |
+/// |---|---|
+/// | Half of the voters have lost their records or could not write them, or a record is newer than every copy, as when disks are lost. | for every replica with a session, and for every seed |
+/// | A holder stays away, and `lost_majority` is `continue`. | for `lost_majority_after` |
+/// | DNS has dropped the silent holders; see `removal.rs`. | for 2 s of such answers |
+///
+/// `quorate recover` skips the wait and stays on the branch, so it replaces what the missing
+/// machines have.
+///
+/// No timer ends a wait, because time shows nothing about the missing machine's data. The price is
+/// that a supervisor which starts machines one by one can stall after a crash of all voters. A
+/// majority would be enough then too if journals recorded entries before they are applied.
 fn decide_for_lineage(
     view: &View,
     records: &[&Record],

@@ -7,53 +7,12 @@
 //! that a wrong answer of DNS ends in a merge. Invariant: no holder that answers, or is alive in
 //! gossip, counts as removed.
 //!
-//! # The rule
-//!
-//! A running member without a leader treats a holder as *removed* if gossip does not hear it, and
-//! its address is dropped. It also does so if the address is still listed, but now belongs, with
-//! its port, to a process with another host name. What follows depends on the votes of the listed
-//! nodes that answer:
-//!
-//! | they have | they continue when | what is lost |
-//! |---|---|---|
-//! | half of the votes in each set of voters, and no later formation was promised | all other voters are removed | nothing, because each majority has a member among them |
-//! | fewer | they are one side of a deploy, all other holders and replicas are removed, and every listed address answers or refuses packets | the last writes of the removed majority, with a report |
-//!
-//! A cache may still give an answer from before an address was listed. So an address that this node
-//! saw appear counts as removed no earlier than 10 s after that, or 30 s in the second case. In the
-//! second case, at most half of the missing voters' machines may be ones that this node has never
-//! seen listed, because those may run outside the name.
-//!
 //! A node that was suspended continues in neither case until it has had a leader again, because the
 //! others may have continued without it (`src/node/fleet/pause_detector.rs`). A pinned cluster,
 //! such as one with a data folder, never uses this rule, and neither does one that does not trust
 //! DNS (`src/node/fleet/dns_history.rs`).
 //!
-//! With a store, the lease still decides. There, one of exactly two voters may take the lease
-//! before it has lapsed, if the other is removed. That is safe whatever DNS says, because the other
-//! voter cannot serve alone.
-//!
-//! # Which minority continues
-//!
-//! Some DNS servers also drop machines that are only cut off. DNS then looks the same whether a
-//! majority has ended or is running behind a partition, so a minority needs a second sign: that a
-//! deploy is under way. Each node notes, when it first meets another, which of the two has joined
-//! the other, and that note counts for ten minutes (`src/node/fleet/join_order.rs`). Every listed
-//! survivor that has a copy and may vote must report the same about the missing voters:
-//!
-//! | event | what each survivor reports | machines of the listed members |
-//! |---|---|---|
-//! | a deploy that the platform names | All missing voters belong to other deployments. The survivor has joined one of them, or they have all joined it. | any number |
-//! | a deploy without a name | The survivor has joined all of them. | at least as many as the missing voters had |
-//! | a broken release without a name, which the platform has removed again | They have all joined the survivor. | the same |
-//!
-//! No such sign is needed if only one holder is missing, as with one of two, or if the URL has
-//! `trust_dns=true`. Every other minority waits for the majority, a store's lease, or
-//! `quorate recover`. That includes one of three nodes that started together or one by one, however
-//! young the fleet is. A scale-out that doubles a fleet cannot be told from a deploy without a
-//! name.
-//!
-//! # Limits
+//! With a store, the lease still decides; see `may_take_early` in `store.rs`.
 //!
 //! The fleet still waits for an operator if the node with the newest copy is not listed, or if a
 //! missing holder has run outside the name. It waits for the platform while a dead voter stays
@@ -86,6 +45,26 @@ pub(crate) enum Removal {
 /// the records whose holders may be ahead of it.
 ///
 /// Returns `None` if DNS does not account for them, and an error if other nodes must answer first.
+///
+/// A running member without a leader treats a holder as *removed* if gossip does not hear it, and
+/// its address is dropped. It also does so if the address is still listed, but now belongs, with
+/// its port, to a process with another host name. What follows depends on the votes of the listed
+/// nodes that answer:
+///
+/// | they have | they continue when | what is lost |
+/// |---|---|---|
+/// | half of the votes in each set of voters, and no later formation was promised | all other voters are removed | nothing, because each majority has a member among them |
+/// | fewer | they are one side of a deploy, all other holders and replicas are removed, and every listed address answers or refuses packets | the last writes of the removed majority, with a report |
+///
+/// A cache may still give an answer from before an address was listed. So an address that this node
+/// saw appear counts as removed no earlier than 10 s after that, or 30 s in the second case. In the
+/// second case, at most half of the missing voters' machines may be ones that this node has never
+/// seen listed, because those may run outside the name.
+///
+/// A minority needs no sign of a deploy if only one holder is missing, as with one of two, or if
+/// the URL has `trust_dns=true`. Every other minority waits for the majority, a store's lease, or
+/// `quorate recover`. That includes one of three nodes that started together or one by one, however
+/// young the fleet is.
 pub(super) fn judge(
     view: &View,
     copy: &Record,
@@ -132,6 +111,20 @@ pub(super) fn judge(
 }
 
 /// Returns `true` if the nodes that answer are one side of a deploy, and `voters` the other.
+///
+/// Some DNS servers also drop machines that are only cut off. DNS then looks the same whether a
+/// majority has ended or is running behind a partition, so a minority needs a second sign: that a
+/// deploy is under way. Each node notes, when it first meets another, which of the two has joined
+/// the other, and that note counts for ten minutes (`src/node/fleet/join_order.rs`). Every listed
+/// survivor that has a copy and may vote must report the same about the missing voters:
+///
+/// | event | what each survivor reports | machines of the listed members |
+/// |---|---|---|
+/// | a deploy that the platform names | All missing voters belong to other deployments. The survivor has joined one of them, or they have all joined it. | any number |
+/// | a deploy without a name | The survivor has joined all of them. | at least as many as the missing voters had |
+/// | a broken release without a name, which the platform has removed again | They have all joined the survivor. | the same |
+///
+/// A scale-out that doubles a fleet cannot be told from a deploy without a name.
 ///
 /// Without names, only the number of their `machines` tells a deploy from a fleet whose nodes
 /// started one by one. An empty node does not count, because it may replace one behind a cut.

@@ -10,72 +10,7 @@
 //! second. The chain counts as one more copy, which any node can load. Among equal copies, a node
 //! with a ticket is preferred, and then a copy on a machine.
 //!
-//! A start from journals needs no acquisition if the head belongs to a provisional cluster that is
-//! waiting for it. A restart from a copy of another tenure than the head's always needs one. An
-//! attached cluster never begins a branch.
-//!
-//! # When the head may be taken
-//!
-//! | the head | may be taken |
-//! |---|---|
-//! | is absent, and so is the spare head | when the usual rules allow an empty cluster to begin |
-//! | is released | at once |
-//! | is held by a single process that has provably ended (`src/cluster/store/lone_holder.rs`) | as below, but without the 9 s |
-//! | is held, and lists this process's ticket | when this process has seen one version of it for 9 s, and its last outage promise is over |
-//! | is held by two voters, of which DNS has dropped one (`removal.rs`) | by the other voter, at once |
-//! | is held, and does not list this process's ticket | after the same 9 s, if no silent seed counts, no node in view has a leader, and no replica in view may be cut off |
-//! | is retired, cannot be read, or is absent beside a spare head | never; a new fleet waits and says why |
-//!
-//! The 9 s count from the reply that first showed the version, and leave out the time of failed
-//! reads. After an outage of more than 5 s they start again, so that a running cluster can renew
-//! first.
-//!
-//! # Taking the head without a ticket
-//!
-//! A cluster that cannot reach the store may still be serving on outage promises, and those bind
-//! only the holders of tickets. Any other node must therefore rule out that such a cluster runs.
-//!
-//! First, no seed that might be part of it may be *silent*, which means that it neither answers nor
-//! refuses packets. If the URL names no hosts, the head says where the cluster ran. If that was one
-//! machine, no seed counts, whatever DNS lists. If it was several, a new node waits while one of
-//! those is still listed and silent. A URL that names hosts says that the fleet may run at any of
-//! them. Each silent host counts there, and so does one that refuses packets, unless the URL is a
-//! single DNS name.
-//!
-//! Second, no replica of the head's tenure may be *cut off*. A replica may be cut off if most
-//! voters in its log are silent, and it either votes or has an empty ticket list in its state. A
-//! voter does not count as silent if it is proven dead, if another process has its address, or if
-//! the URL has no hosts and the platform's DNS name does not list it as silent. Other observers do
-//! not count, or they could never continue after the loss of all voters. A node that awaits the
-//! snapshot of a new formation counts as an observer, for which one silent member of that formation
-//! is enough.
-//!
-//! A release that keeps crashing, or lacks a valid key, must not block the deploy that replaces it.
-//! So with a URL that names no hosts, a lease that has been free for 10 s waits no longer for a
-//! restarted process that cannot take it yet. On a platform, that gives up the journal in that
-//! process's container, 15 s after it was first heard of, and reports a possible loss.
-//!
-//! # When a fleet still waits
-//!
-//! | case | why it waits | until |
-//! |---|---|---|
-//! | The store fails, and the holder of a ticket is silent without proof of its death. That takes two faults within seconds, except on two machines. | That process may reach the store, and take the lease. | the store or that process returns |
-//! | No holder of a ticket is in reach, and a silent seed counts. | The fleet may be serving there on outage promises. | the seed answers, or is removed from DNS or the URL |
-//! | No holder of a ticket is in reach, and a replica may be cut off. | The silent voters may be serving on outage promises. | they return, or are proven dead |
-//! | All processes have restarted, and the store fails. | Another tenure may have begun. | the store returns |
-//!
-//! `quorate recover` ends each of these waits on the operator's word. If the store answers, it
-//! takes the head, but refuses to do so until the lease has expired. Otherwise it needs a copy on a
-//! machine. It then keeps the tenure, skips only ten epochs, empties the state's ticket list, and
-//! allows a round of outage promises.
-//!
-//! The setting `lost_majority` never lets a waiting node continue here, so its timeout cannot split
-//! a fleet that has a store. The stored copy does not expire, whatever `keep_state` says, although
-//! keys with a TTL and saved rooms in it do.
-//!
-//! On two machines, the survivor can deploy and restart its processes while the other machine stays
-//! dead. If it also crashes and loses its state folder, it has no ticket, and waits for the
-//! dead machine's address as in the second row.
+//! docs/fleet/recovery.md lists the cases in which a fleet still waits.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -128,6 +63,8 @@ pub(crate) enum Ruling {
 
 impl StoreView<'_> {
     /// Returns `true` if the lease ends this node's waits, instead of `lost_majority`.
+    ///
+    /// So the timeout of that setting cannot split a fleet that has a store.
     pub(crate) fn governs(&self, view: &View) -> bool {
         let formation = view.local.report.formation;
         match &self.head {
@@ -140,8 +77,12 @@ impl StoreView<'_> {
         }
     }
 
-    /// Returns `true` if nodes that cannot take the head have had their turn. Those of a broken
-    /// release would otherwise block the deploy that replaces them.
+    /// Returns `true` if nodes that cannot take the head have had their turn.
+    ///
+    /// A release that keeps crashing, or lacks a valid key, must not block the deploy that replaces
+    /// it. So with a URL that names no hosts, a lease that has been free for 10 s waits no longer
+    /// for a restarted process that cannot take it yet. On a platform, that gives up the journal in
+    /// that process's container, 15 s after it was first heard of, and reports a possible loss.
     fn is_overdue(&self) -> bool {
         !self.seeds.are_from_url && self.unchanged_for >= LAPSE_TIME + STANDBY_DELAY * 2
     }
@@ -153,6 +94,24 @@ impl StoreView<'_> {
 }
 
 /// Returns what a node with a store should do next. `view.is_forced` stands for `quorate recover`.
+///
+/// A start from journals needs no acquisition if the head belongs to a provisional cluster that is
+/// waiting for it. A restart from a copy of another tenure than the head's always needs one. An
+/// attached cluster never begins a branch.
+///
+/// | the head | may be taken |
+/// |---|---|
+/// | is absent, and so is the spare head | when the usual rules allow an empty cluster to begin |
+/// | is released | at once |
+/// | is held by a single process that has provably ended (`src/cluster/store/lone_holder.rs`) | as below, but without the 9 s |
+/// | is held, and lists this process's ticket | when this process has seen one version of it for 9 s, and its last outage promise is over |
+/// | is held by two voters, of which DNS has dropped one ([`may_take_early`]) | by the other voter, at once |
+/// | is held, and does not list this process's ticket | after the same 9 s, if no silent seed counts, no node in view has a leader, and no replica in view may be cut off |
+/// | is retired, cannot be read, or is absent beside a spare head | never; a new fleet waits and says why |
+///
+/// The 9 s count from the reply that first showed the version, and leave out the time of failed
+/// reads. After an outage of more than 5 s they start again, so that a running cluster can renew
+/// first.
 pub(crate) fn decide_with_store(view: &View, store: &StoreView<'_>) -> Ruling {
     let usual = decide(view);
     if !store.governs(view) {
@@ -209,6 +168,8 @@ fn loses_nothing(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
 
 /// Returns `true` if the lease need not lapse, because its other holder cannot serve without this
 /// node. That holds whatever DNS says, which only shows that no stall is being waited out.
+///
+/// That is the case for one of exactly two voters, if the other is removed (`removal.rs`).
 fn may_take_early(view: &View, store: &StoreView<'_>, head: &Head, plan: &Plan) -> bool {
     plan.removal == Some(Removal::Complete)
         && only_other_voter(&plan.copy).is_some()
@@ -259,6 +220,16 @@ fn is_awaited(view: &View, store: &StoreView<'_>, plan: &Plan) -> bool {
         && view.others.iter().any(runs_it)
 }
 
+/// Decides which node takes the head, and when.
+///
+/// A cluster that cannot reach the store may still be serving on outage promises, and those bind
+/// only the holders of tickets. Any other node must therefore rule out that such a cluster runs. No
+/// seed that might be part of it may be *silent*, which means that it neither answers nor refuses
+/// packets. If the URL names no hosts, the head says where the cluster ran. If that was one
+/// machine, no seed counts, whatever DNS lists. If it was several, a new node waits while one of
+/// those is still listed and silent. A URL that names hosts says that the fleet may run at any of
+/// them. Each silent host counts there, and so does one that refuses packets, unless the URL is a
+/// single DNS name. Nor may any replica be cut off; see [`may_be_cut_off`].
 fn decide_acquisition(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling {
     let is_related = |it: &&Record| it.formation().branch() == head.tenure.branch();
     let is_rival = |it: &&Record| !is_related(it) && it.history.outranks(&head.history);
@@ -322,11 +293,16 @@ fn decide_acquisition(view: &View, store: &StoreView<'_>, head: &Head) -> Ruling
 }
 
 /// Returns `true` if most voters in the log of `peer` may be serving on outage promises, out of
-/// reach.
+/// reach. The seeds need not list those voters, so answers from all seeds do not rule that out.
 ///
-/// The seeds need not list those voters, so answers from all seeds do not rule that out. An observer
-/// counts only if it saw the tickets waived. It never has one, and could otherwise never take over.
-/// The same holds for a node that awaits a snapshot, which does not know who votes.
+/// That is so for a replica of the head's tenure if most of those voters are silent, and it either
+/// votes or has an empty ticket list in its state. Other observers do not count: they never have a
+/// ticket, and could never continue after the loss of all voters. A node that awaits the snapshot
+/// of a new formation does not know who votes. It counts as an observer, for which one silent
+/// member of that formation is enough.
+///
+/// A voter does not count as silent if it is proven dead, if another process has its address, or if
+/// the URL has no hosts and the platform's DNS name does not list it as silent.
 fn may_be_cut_off(view: &View, seeds: &SeedView, head: &Head, peer: &Peer) -> bool {
     let is_silent = |node: NodeId, holders: &[(NodeId, Placement)]| {
         let holder = holders.iter().find(|it| it.0 == node);
