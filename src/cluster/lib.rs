@@ -19,6 +19,8 @@
 //! |---|---|
 //! | what a node answers to another one | `src/cluster/serve.rs` |
 //! | a light node | the design: `src/cluster/light/mod.rs`; who is one: `src/cluster/voters/copies.rs`; its start: `src/node/fleet/lookup.rs`; its reads: `src/node/queries.rs`; its replies: `src/raft/replica/feeds.rs`, `src/raft/replica/mirror.rs` |
+//! | a store | who may serve: `src/raft/replica/serving_permit.rs`; who continues: `src/cluster/recovery/machine/decision/store.rs`, `src/cluster/recovery/machine/acquisition.rs`; the setting: `src/node/store.rs` |
+//! | what happens when two clusters meet | who yields: `src/cluster/recovery/machine/decision/mod.rs`, `src/raft/replica/history.rs`; how: `src/cluster/recovery/machine/moves.rs`; the merge: `src/node/fleet/merge.rs`; what is safe to carry over: `src/data/keyspace/snapshot/merge.rs` |
 //! | a backup | `src/cluster/backup.rs`, `src/disk/log/file.rs`, `src/admin/backup.rs` |
 
 #![expect(
@@ -61,9 +63,6 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_base::ids::{FormationId, NodeId, Placement, SessionId};
 use quorate_base::time::{Clock, Timestamp};
-use quorate_data::command::Level;
-use quorate_data::command::cluster::Capacity;
-use quorate_data::keyspace::Limits;
 use quorate_disk::locks::Host;
 use quorate_net::transport::{Inbound, Transport};
 pub use quorate_raft::config::{Config, Timing, Voting};
@@ -103,8 +102,6 @@ pub use quorate_raft::replica::state::Vacancies;
 pub use quorate_raft::replica::store::Store;
 #[doc(hidden)]
 pub use quorate_raft::replica::test_hook;
-/// The earlier name of [`test_hook`].
-pub use quorate_raft::replica::test_hook as witness;
 use quorate_raft::replica::unreadable::DecodeFailure;
 use quorate_raft::replica::uplink::Uplink;
 #[doc(hidden)]
@@ -129,8 +126,6 @@ pub use quorate_raft::session::followers::{ChangeQueue, EntryChanges};
 pub use quorate_raft::session::lost_bindings::BoundItem;
 use quorate_raft::session::notices;
 pub use quorate_raft::session::notices::Notice;
-/// The earlier name of [`Announcement`].
-pub use quorate_raft::session::notifications::Announcement as Told;
 pub use quorate_raft::session::notifications::{Announcement, Notifications};
 use quorate_raft::session::pending::PendingWrites;
 pub use quorate_raft::session::progress::Progress;
@@ -197,12 +192,6 @@ pub const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct Parts {
     /// This node's settings.
     pub config: Config,
-    /// The cluster's heartbeat interval and timeouts.
-    pub timing: Timing,
-    /// The settings for choosing voters.
-    pub voting: Voting,
-    /// The cluster's limits on values.
-    pub limits: Limits,
     /// The node's log, snapshots and id.
     pub store: Store,
     /// This node's address and location.
@@ -241,24 +230,6 @@ impl std::fmt::Debug for Consensus {
     }
 }
 
-/// Returns the settings of a node that [`Consensus::start`] starts.
-fn local_settings(
-    timing: &Timing,
-    voting: &Voting,
-    limits: Limits,
-    submission_max: usize,
-) -> LocalSettings {
-    LocalSettings {
-        configured: quorate_raft::config::settings(timing, voting, limits.value_max),
-        capacity: Capacity { value_max: submission_max as u64, state_max: u64::MAX },
-        budget: Budget::default(),
-        supported: Level::NEWEST,
-        allowed: Level::NEWEST,
-        level_wait: LEVEL_WAIT,
-        policy: FleetPolicy::default(),
-    }
-}
-
 /// Returns the initial settings, and a gate that honours the previous process's lease promises.
 fn restore_settings(
     log: &quorate_raft::replica::log::LogStore,
@@ -268,7 +239,7 @@ fn restore_settings(
     match (log.is_used(), log.settings().filter(AdoptedSettings::is_valid)) {
         (false, _) => (configured, VoteGate::new(Duration::ZERO)),
         (true, Some(stored)) => (stored, VoteGate::new(PROMISE_MAX)),
-        // Written by release 0.2.0, whose promises last for the configured `election_max`.
+        // A data folder of release 0.2.0, whose promises lasted for the configured `election_max`.
         (true, None) => (
             configured,
             VoteGate::new(Timing::from_settings(&local.configured).election_max.max(PROMISE_MAX)),
@@ -282,18 +253,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::Fatal`] when the engine refuses the configuration.
-    pub async fn start(parts: Parts) -> Result<Self, Error> {
-        let local =
-            local_settings(&parts.timing, &parts.voting, parts.limits, parts.submission_max);
-        Self::start_with(parts, local).await
-    }
-
-    /// Like [`Self::start`], but `local` overrides the timing, voting and limits in `parts`.
-    #[doc(hidden)]
-    pub fn start_with(
-        parts: Parts,
-        local: LocalSettings,
-    ) -> BoxFuture<'static, Result<Self, Error>> {
+    pub fn start(parts: Parts, local: LocalSettings) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let Parts { config, store, placement, transport, clock, .. } = parts;
             let Store { node, log, snapshots } = store;
@@ -518,11 +478,10 @@ impl Consensus {
         }
     }
 
-    /// Sets the draining nodes, which are chosen as voters only as a last resort, and those of them
-    /// that cannot keep a vote while another node stays.
+    /// Sets the draining nodes, which are chosen as voters only as a last resort.
     #[doc(hidden)]
-    pub fn set_draining(&self, nodes: &[NodeId], awaiting_demotion: BTreeSet<NodeId>) {
-        self.shared.voters.tracker.set_draining(nodes, awaiting_demotion);
+    pub fn set_draining(&self, nodes: &[NodeId]) {
+        self.shared.voters.tracker.set_draining(nodes);
     }
 
     /// Returns the draining nodes whose votes stay where they are, while this node leads.

@@ -19,7 +19,7 @@ use quorate_raft::observers::relay;
 use quorate_raft::replica::feed_wire::LIGHT_GROUP;
 use quorate_raft::replica::raft::Types;
 use quorate_raft::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
-use quorate_raft::requests::{long_entry_clearance, propose, read_index};
+use quorate_raft::requests::{propose, read_index};
 use tokio::sync::mpsc;
 
 use crate::light::shared::Light;
@@ -123,11 +123,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             Answer::OutagePromised(shared.store.give_outage_promise(tenure, waived))
         }
         _ if !is_for_all && !shared.replica.state.is_following() => refusal("is a light node"),
-        Call::Promise { initiator, formation } => {
-            answers::bootstrap(shared, initiator, formation, None)
-        }
         Call::Bootstrap { initiator, formation, settings } => {
-            answers::bootstrap(shared, initiator, formation, Some(*settings))
+            answers::bootstrap(shared, initiator, formation, *settings)
         }
         Call::StoreState => {
             Answer::StoreState(Box::new((shared.store.used_address(), shared.store.state())))
@@ -135,9 +132,8 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
         Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => answers::resume(shared, founder, from, next).await,
-        Call::Recover => recover(shared, None).await,
-        Call::RecoverWithReport { is_dry_run: true } => recover(shared, Some(DryRun)).await,
-        Call::RecoverWithReport { is_dry_run: false } => recover(shared, Some(Execute)).await,
+        Call::RecoverWithReport { is_dry_run: true } => recover(shared, DryRun).await,
+        Call::RecoverWithReport { is_dry_run: false } => recover(shared, Execute).await,
         Call::Withdraw { formation } => {
             shared.bootstrap_promise.withdraw(&shared.replica, formation)
         }
@@ -153,25 +149,21 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
             answer_raft(shared, call).await
         }
         Call::Return { node } => answers::admit(shared, node).await,
-        Call::ResumeLegacy { next, .. } => answers::resume_legacy(shared, next).await,
         Call::Quorum { vote, is_lost } => {
             shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
-        Call::Permit(request) => shared.store.answer_permit(*request, false),
-        Call::PermitWithState(request) => shared.store.answer_permit(*request, true),
+        Call::PermitWithState(request) => shared.store.answer_permit(*request),
         Call::Secure { may_forward } => {
             Answer::Secured(shared.store.secure(formation, may_forward).boxed().await)
         }
         Call::Survey => answers::survey(shared, None).await,
         Call::Yield { to, next } => answers::survey(shared, Some((to, next))).await,
-        Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
-            read_index::answer(&shared.requests, node, vote).await
-        }
+        Call::ReadIndex { node, vote } => read_index::answer(&shared.requests, node, vote).await,
         Call::SessionEnds(it) => Answer::SessionEnds(shared.replica.state.session_ends.answer(it)),
         Call::GivenVote => shared.requests.report_vote().await,
         Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
-        Call::Ready { index, .. } => long_entry_clearance::answer(&shared.requests, index).await,
+        Call::Ready { .. } => Answer::Done,
         Call::Applied { index } => users::answer(&shared.replica, index).await,
         Call::AdvanceTerm { node, vote } => shared.observers.advance_term(node, vote).await,
         Call::Light(_)
@@ -184,7 +176,7 @@ async fn answer(light: &Light, formation: FormationId, call: Call) -> Answer {
     }
 }
 
-async fn recover(shared: &Arc<Recovery>, mode: Option<RecoveryMode>) -> Answer {
+async fn recover(shared: &Arc<Recovery>, mode: RecoveryMode) -> Answer {
     // Spawned, so that a closed stream cannot cancel the recovery halfway.
     let recovery = manual_recovery::answer(Arc::clone(shared), mode);
     let done = shared.replica.task("manual recovery").spawn(recovery).await;

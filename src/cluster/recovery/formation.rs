@@ -103,6 +103,9 @@ async fn initialize(
 ///
 /// A restored cluster replaces only clusters that began before it. So it is dated after `latest`,
 /// the start of the newest known cluster in Unix milliseconds, even if the local clock is behind.
+///
+/// A restore drops the attachment that its backup has. With a store, it waits for the lease, stores
+/// its snapshot, and takes the head.
 pub(crate) fn restore(
     shared: &Recovery,
     (index, mut keyspace): (u64, Keyspace),
@@ -240,6 +243,10 @@ async fn await_store_retry(shared: &Recovery, error: &quorate_disk::object_store
 }
 
 /// Begins an empty cluster by creating the store's head, which only one founder can do.
+///
+/// The founder stores an empty snapshot, takes the absent head, and begins attached, at feature
+/// level 5 (`driver/lease.rs`). If a seed is silent, the new cluster is provisional, as it is
+/// without a store.
 async fn bootstrap_with_store(
     shared: &Recovery,
     remote: &Remote,
@@ -402,23 +409,16 @@ async fn gather_promises(
 ) -> Option<FormationId> {
     let initiator = shared.replica.node;
     let formation = shared.new_formation();
-    if !matches!(
-        shared.bootstrap_promise.promise(&shared.replica, initiator, formation),
-        Answer::Done
-    ) {
+    let settings = *shared.replica.state.settings.borrow();
+    let own = shared.bootstrap_promise.promise(&shared.replica, initiator, formation, settings);
+    if !matches!(own, Answer::Done) {
         return None;
     }
     let ask = async |other: &Candidate| {
         let peer = shared.replica.links.peer(other.node, &other.placement);
         let settings = Box::new(*shared.replica.state.settings.borrow());
         let call = Call::Bootstrap { initiator, formation, settings };
-        let mut answer =
-            shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
-        // The peer's version may be known only after the first call. Fall back for release 0.2.0.
-        if !shared.replica.links.supports_levels(&peer) {
-            let call = Call::Promise { initiator, formation };
-            answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
-        }
+        let answer = shared.replica.links.call_unformed(&peer, &call, timeouts::CALL_TIMEOUT).await;
         // An unreachable node must not block the bootstrap, unless it is needed.
         answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
     };
@@ -469,25 +469,18 @@ async fn discover_members(shared: &Recovery, others: &[Candidate]) {
     let current = shared.replica.links.formation();
     shared.observe(Observation::Met { facts: &shared.facts(), others });
     let knows_history = shared.machine().knows_history_of(current);
-    let peers = &shared.replica.links.peers;
     let same =
         || others.iter().filter(|other| current.is_some() && other.formation == Some(current));
-    // Release 0.2.0 has no traits, and answers no probe.
-    let probed = same().filter(|it| peers.traits(it.node).is_some());
     if !knows_history
-        && let Some(member) = probed.max_by_key(|_| shared.replica.random_u64())
+        && let Some(member) = same().max_by_key(|_| shared.replica.random_u64())
         && let Some(report) = shared.probe((member.node, &member.placement), &[]).await
     {
         // Prefer the leader's report: a new member may not know the ancestry yet.
-        let from_leader = match report
-            .leader
-            .as_ref()
-            .filter(|(id, _)| *id != member.node && peers.traits(*id).is_some())
-        {
+        let from_leader = match report.leader.as_ref().filter(|(id, _)| *id != member.node) {
             Some((leader, placement)) => shared.probe((*leader, placement), &[]).await,
             None => None,
         };
-        shared.learn_history(&from_leader.filter(|it| !it.is_legacy()).unwrap_or(report).history());
+        shared.learn_history(&from_leader.unwrap_or(report).history);
     }
     shared.observers.upstream.add_known(same().map(|other| (other.node, other.placement.clone())));
 }

@@ -16,25 +16,6 @@
 //!    if one has announced itself (`successor.rs`), or if it is the only container and the store
 //!    keeps refusing its key (`outage.rs`).
 //!
-//! # Comparing needs
-//!
-//! A process asks only when it could serve at once (`src/node/hosting/start.rs`), and can write to
-//! the store. The holder hands over if the asker is in a higher row of this table than the holder
-//! is. `activity.rs` tracks the facts.
-//!
-//! | need | the asker | the holder |
-//! |---|---|---|
-//! | `Deploy` | has never served, and belongs to another deployment | never has this need |
-//! | `NewPlayers` | keeps getting new players | has had a new player in the last 10 s, or has just got the lease |
-//! | `Players` | has got one new player, had players when its own lease expired, or has never served | has had a player in the last 10 s |
-//! | `Listening` | listens for players | has listened in the last 20 s |
-//! | `None` | has none of these reasons | has not listened for 20 s |
-//!
-//! If the holder does not listen, its predecessor asks before other processes do. A platform gets
-//! 15 s to switch its traffic after a hand-over, so the former holder ignores the players who reach
-//! it in that time. Where a platform names no deployment, the host name stands for it, and the host
-//! from which the holder has taken over does not count as a deploy.
-//!
 //! Invariant: the comparison decides only who serves. The lease keeps two processes from serving at
 //! once, whatever is decided here, because the holder stops and stores its last write before it
 //! releases the lease.
@@ -53,11 +34,11 @@ pub(super) struct Request {
     pub(super) tenure: FormationId,
     pub(super) host: String,
     pub(super) instance: Instance,
-    /// Whether the asker has had the lease before.
+    /// The opposite of [`LeaseDemand::is_new`]. It is not read, but 0.8.0 expects the field.
     pub(super) is_return: bool,
-    /// Stored behind the other fields. Release 0.6 neither writes nor reads it.
+    /// Encoded on its own, behind the other fields.
     #[serde(skip)]
-    pub(super) demand: Option<LeaseDemand>,
+    pub(super) demand: LeaseDemand,
 }
 
 /// Why a process wants the lease. The default is no reason.
@@ -80,6 +61,23 @@ pub(super) enum Arrivals {
 }
 
 /// How much a process needs the lease, from the least to the most. The greater need gets it.
+///
+/// A process asks only when it could serve at once (`src/node/hosting/start.rs`), and can write to
+/// the store. The holder hands over if the asker is in a higher row of this table than the holder
+/// is. `activity.rs` tracks the facts.
+///
+/// | need | the asker | the holder |
+/// |---|---|---|
+/// | `Deploy` | has never served, and belongs to another deployment | never has this need |
+/// | `NewPlayers` | keeps getting new players | has had a new player in the last 10 s, or has just got the lease |
+/// | `Players` | has got one new player, had players when its own lease expired, or has never served | has had a player in the last 10 s |
+/// | `Listening` | listens for players | has listened in the last 20 s |
+/// | `None` | has none of these reasons | has not listened for 20 s |
+///
+/// If the holder does not listen, its predecessor asks before other processes do. A platform gets
+/// 15 s to switch its traffic after a hand-over, so the former holder ignores the players who reach
+/// it in that time. Where a platform names no deployment, the host name stands for it, and the host
+/// from which the holder has taken over does not count as a deploy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
     None,
@@ -101,7 +99,7 @@ pub(super) struct Holder {
 impl Holder {
     /// Grants `request` if its need is greater than `own`, or returns why the lease stays here.
     pub(super) fn judge(&self, request: &Request, own: Need) -> Result<(), &'static str> {
-        let demand = request.demand.map_or_else(|| self.legacy_demand(request), Ok)?;
+        let demand = request.demand;
         let need = match demand.arrivals {
             _ if demand.is_new && self.is_other_deployment(request) => Need::Deploy,
             Arrivals::Repeated => Need::NewPlayers,
@@ -112,15 +110,6 @@ impl Holder {
         };
         let why = if demand.is_new { "it is no new deployment" } else { "players arrive at both" };
         (need > own).then_some(()).ok_or(why)
-    }
-
-    /// Interprets a request of release 0.6, which does not know who owns the store.
-    fn legacy_demand(&self, request: &Request) -> Result<LeaseDemand, &'static str> {
-        if request.instance.service != self.instance.service {
-            return Err("it belongs to another service, or runs on a developer's machine");
-        }
-        let arrivals = if request.is_return { Arrivals::Repeated } else { Arrivals::None };
-        Ok(LeaseDemand { is_server: false, is_new: !request.is_return, arrivals })
     }
 
     /// Where a platform names no deployment, the host name stands for it.
@@ -148,7 +137,7 @@ mod tests {
             host: host.to_owned(),
             instance: Instance { service: None, deployment },
             is_return: !demand.is_new,
-            demand: Some(demand),
+            demand,
         }
     }
 
@@ -180,13 +169,5 @@ mod tests {
     fn without_names_a_predecessors_host_is_no_deploy() {
         let grants = |host| holder(None).judge(&request(host, None, NEW), Need::Players).is_ok();
         assert_eq!(["old", "new", "own"].map(grants), [false, true, true]);
-    }
-
-    #[test]
-    fn the_last_release_gets_the_lease_only_within_its_service() {
-        let mut legacy = Request { demand: None, ..request("new", None, NEW) };
-        assert_eq!(holder(None).judge(&legacy, Need::NewPlayers), Ok(()));
-        legacy.instance.service = Some(7);
-        assert!(holder(None).judge(&legacy, Need::None).is_err());
     }
 }

@@ -49,7 +49,8 @@ pub struct Head {
     /// The writer's term and id. `None` after an acquisition.
     pub(crate) leader: Option<(u64, NodeId)>,
     pub hold: Hold,
-    /// The number of acquisitions of a held head.
+    /// The number of acquisitions of a held head. The epochs of claims follow the time, and each
+    /// such acquisition moves them an hour ahead, so that they also exceed those of lost claims.
     pub(crate) acquisitions: u64,
     pub(crate) ticket_list: Vec<Ticket>,
     pub chain: Chain,
@@ -83,10 +84,11 @@ pub struct Chain {
     pub(crate) extension: Extension,
 }
 
-/// The part of a chain that release 0.5.0 does not know.
+/// The part of a chain that is stored behind its key. A head of release 0.5.0 has none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Extension {
-    /// Since when that release has not written the head.
+    /// Not read. Each upload sets it to zero, because 0.8.0 keeps no entries inline until a day
+    /// after this time.
     pub(crate) since: Option<Timestamp>,
     /// When the snapshot was taken.
     pub(crate) began_at: Timestamp,

@@ -6,7 +6,7 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | which side yields | `src/cluster/recovery/machine/moves.rs` |
+//! | which side yields | `src/cluster/recovery/machine/decision` |
 //! | the rules for keys, claims, libraries, users and settings, and their limits | `src/data/keyspace/snapshot/merge.rs` |
 //! | the files with the conflicts | `merge_files.rs` |
 //! | why a machine that returns with an old copy does not repeat a merge | `merge_marker.rs` |

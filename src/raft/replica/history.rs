@@ -9,7 +9,7 @@
 //!
 //! When two clusters meet, a fixed rank decides which one yields. Their size or load would change
 //! while they compare them, and both could then yield. The price is that an old cluster of one node
-//! beats a young one of thirty. `src/cluster/recovery/machine/moves.rs` has the full rules.
+//! beats a young one of thirty. `src/cluster/recovery/machine/decision` has the full rules.
 
 use quorate_base::ids::{Branch, FormationId};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub enum Origin {
     Provisional,
     /// Confirmed by the seeds, or restored from a backup.
     Established,
-    /// May continue another lineage: releases up to 0.3.0 start a new one after each full stop.
+    /// May continue another lineage: releases up to 0.3.0 began a new one after each full stop.
     #[default]
     #[serde(other)]
     Unknown,

@@ -1,12 +1,13 @@
 //! The consensus messages between nodes: calls, answers, and the frames of forwarded batches and
 //! snapshots.
 //!
-//! Invariant: variants are never reordered, because the wire format encodes their index.
+//! Invariant: variants are never reordered, because the wire format encodes their index. One that
+//! is no longer used keeps its place, and holds [`Retired`].
 //!
 //! Entries and several calls hold openraft's own types, so each new version of openraft must keep
 //! their bytes. Vote requests and the replies to heartbeats have types of their own here, with the
-//! bytes that released nodes read. These lack the engine's hints about a conflict, so a leader
-//! finds the end of a follower's log by a binary search.
+//! bytes that 0.8.0 reads. These lack the engine's hints about a conflict, so a leader finds
+//! the end of a follower's log by a binary search.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -31,11 +32,13 @@ use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::session_ends::{SessionEnd, SessionEndQuery};
 use super::settings::AdoptedSettings;
 
-/// The first version of the protocol that has [`COMMIT_NEXT`].
-pub(crate) const DELEGATION_SINCE: u16 = 3;
-
 /// Marker frame: the follower may commit the next request's entries as soon as it has them.
 pub const COMMIT_NEXT: Bytes = Bytes::new();
+
+/// The payload of a message that no node sends. It has no values, so such a message cannot be
+/// decoded, and is declined like any unknown one.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Retired {}
 
 /// An RPC request between nodes.
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,11 +68,7 @@ pub enum Call {
         session: Option<SessionId>,
         is_end: bool,
     },
-    /// Requests a promise to take part in this bootstrap and in no other.
-    Promise {
-        initiator: NodeId,
-        formation: FormationId,
-    },
+    Promise(Retired),
     /// Cancels a bootstrap and releases its promise.
     Withdraw {
         formation: FormationId,
@@ -100,17 +99,14 @@ pub enum Call {
     /// Requests the peer's last vote.
     GivenVote,
     Clock,
-    /// Asks whether `node` may make a long entry visible; see `requests/long_entry_clearance.rs`.
+    /// Asks whether `node` may make a long entry visible, which it always may. Only 0.8.0 sends
+    /// this, and waits for the answer.
     Ready {
         node: NodeId,
         index: u64,
     },
     KillScript,
-    /// Handled like `ReadIndex`. Release 0.2.0 requests a lease this way, but is not granted one.
-    Lease {
-        node: NodeId,
-        vote: Option<Vote>,
-    },
+    Lease(Retired),
     /// Requests the peer's feature levels and configuration. Only a leader sets `support`.
     Describe {
         support: Option<Support>,
@@ -119,7 +115,8 @@ pub enum Call {
     Raise {
         level: Level,
     },
-    /// Like `Promise`, but the peer also adopts the initiator's settings.
+    /// Requests a promise to take part in this bootstrap and in no other. The peer also adopts the
+    /// initiator's settings.
     Bootstrap {
         initiator: NodeId,
         formation: FormationId,
@@ -135,11 +132,7 @@ pub enum Call {
     Return {
         node: NodeId,
     },
-    /// Asks the peer to continue from a journal on its machine. Only release 0.3.0 sends this.
-    ResumeLegacy {
-        next: FormationId,
-        beyond: (u64, u64),
-    },
+    ResumeFromJournal(Retired),
     /// Reports that the leader of `vote` has lost or regained its quorum.
     Quorum {
         vote: Vote,
@@ -156,20 +149,18 @@ pub enum Call {
         from: FormationId,
         next: FormationId,
     },
-    /// Forwards the operator's `recover` to the node with the newest copy.
-    Recover,
+    Recover(Retired),
     /// Asks which role the caller should take. Works across formations.
     Lookup(Lookup),
     /// Requires feature level 4.
     Light(LightCall),
-    /// Like `Recover`, but answered with a `RecoveryReport`.
+    /// Forwards the operator's `recover` to the node with the newest copy.
     RecoverWithReport {
         is_dry_run: bool,
     },
     /// Asks what ended sessions owned; see `session_ends.rs`.
     SessionEnds(SessionEndQuery),
-    /// Asks the leader for the rest of its permit. Only with a store; see `cluster/store/member.rs`.
-    Permit(Box<PermitRequest>),
+    Permit(Retired),
     /// Asks for a promise not to take the store's head. Only with a store; see
     /// `cluster/store/outage.rs`.
     OutagePromise {
@@ -177,13 +168,14 @@ pub enum Call {
         waived: Option<Ticket>,
     },
     /// Waits until all that is committed would survive the loss of a machine; see
-    /// `cluster/store/upload_on_demand.rs`. Releases up to 0.6 decline it.
+    /// `cluster/store/upload_on_demand.rs`.
     Secure {
         may_forward: bool,
     },
-    /// Like `Permit`, but the answer also has the store's state. Releases up to 0.7 decline it.
+    /// Asks the leader for the rest of its permit, and the store's state. Only with a store; see
+    /// `cluster/store/member.rs`.
     PermitWithState(Box<PermitRequest>),
-    /// Asks a gateway for the store's state. Releases up to 0.7 decline it.
+    /// Asks a gateway for the store's state.
     StoreState,
 }
 
@@ -206,7 +198,7 @@ pub enum Stored {
     Unconfirmed,
     /// Up to this index of this formation.
     UpTo(FormationId, u64),
-    /// The leader or the gateway is of a release that does not tell.
+    /// Counts as `Unconfirmed`. Only 0.8.0 sends it, if its last leader was of an older release.
     Untold,
 }
 
@@ -269,7 +261,7 @@ pub enum Durability {
     NoLeader,
 }
 
-/// A candidate's request for a vote. The engine's own type has other bytes than released nodes read.
+/// A candidate's request for a vote. The engine's own type has other bytes than 0.8.0 reads.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct VoteRequest {
     pub vote: Vote,
@@ -302,7 +294,7 @@ impl From<openraft::raft::VoteRequest<Types>> for VoteRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendResponse {
     Success,
-    /// No release sends this.
+    /// No node sends this.
     PartialSuccess(Option<LogId>),
     Conflict,
     HigherVote(Vote),
@@ -359,7 +351,7 @@ pub struct PermitReply {
     pub left: Duration,
     /// Whether the state's ticket list has a ticket of the caller.
     pub is_listed: bool,
-    /// This and `failure` repeat the [`StoreState`] for releases up to 0.7.
+    /// This and `failure` repeat the [`StoreState`]. They are not read, but 0.8.0 expects them.
     pub complete_at: Option<Timestamp>,
     pub failure: Option<String>,
     /// Whether the leader is storing the cluster's first snapshot.
@@ -484,12 +476,7 @@ pub enum Answer {
     Clock {
         unix: Timestamp,
     },
-    /// A read index with a lease. Only release 0.2.0 sends this, in reply to `Lease`.
-    Leased {
-        index: u64,
-        at: Timestamp,
-        holds_for: Duration,
-    },
+    Leased(Retired),
     /// See `requests/features/members.rs`.
     Described {
         json: String,
@@ -498,21 +485,15 @@ pub enum Answer {
     Probed {
         json: String,
     },
-    /// No journal on this machine is ahead of the caller.
-    NothingMore,
-    Recovered {
-        before: FormationId,
-        formation: FormationId,
-        last: u64,
-        voters: usize,
-    },
+    NothingMore(Retired),
+    Recovered(Retired),
     Directed(Box<Directions>),
     /// See `cluster/recovery/manual_recovery.rs`.
     RecoveryReport {
         json: String,
     },
     SessionEnds(Vec<SessionEnd>),
-    Permit(Box<PermitReply>),
+    Permit(Retired),
     /// The process's present ticket, or `None` if it gives no outage promise.
     OutagePromised(Option<Ticket>),
     Secured(Durability),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate::ids::NodeId;
 use quorate::time::Timestamp;
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::Facts;

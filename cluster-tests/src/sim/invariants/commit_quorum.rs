@@ -5,7 +5,7 @@
 //! dead nodes count, and the voters may change between the commit and its report.
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::{Facts, is_quorum};

@@ -3,7 +3,7 @@
 //! Source: Raft paper, section 5.4.3; openraft ac3e5a89 (a snapshot conflicted with a commit).
 
 use quorate::ids::NodeId;
-use quorate_cluster::witness::{Mark, Seen};
+use quorate_cluster::test_hook::{Mark, Seen};
 
 use super::Violations;
 use super::facts::{Facts, Ledger};
@@ -55,7 +55,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate_cluster::witness::Seen;
+    use quorate_cluster::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, entry, mark};
 

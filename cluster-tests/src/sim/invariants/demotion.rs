@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::{Facts, Quorums};

@@ -5,7 +5,7 @@
 //! exempt, as are entries that the node truncated or purged.
 
 use quorate::ids::NodeId;
-use quorate_cluster::witness::{Opened, Seen};
+use quorate_cluster::test_hook::{Opened, Seen};
 
 use super::Violations;
 use super::facts::{Facts, NodeFacts};
@@ -56,7 +56,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate_cluster::witness::Opened;
+    use quorate_cluster::test_hook::Opened;
 
     use super::super::fake_cluster::{FakeCluster, ballot, entry, node};
 

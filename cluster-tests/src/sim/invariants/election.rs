@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::{Facts, is_quorum};

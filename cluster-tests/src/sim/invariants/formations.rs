@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::Facts;
@@ -41,7 +41,7 @@ impl super::Rule for Rule {
 #[cfg(test)]
 mod tests {
     use quorate::ids::FormationId;
-    use quorate_cluster::witness::Seen;
+    use quorate_cluster::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, entry, mark};
 

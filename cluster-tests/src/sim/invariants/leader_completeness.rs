@@ -4,7 +4,7 @@
 //! suffices to check the last entry committed under any earlier leader.
 
 use quorate::ids::NodeId;
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::{Facts, MaxByIndex as _};

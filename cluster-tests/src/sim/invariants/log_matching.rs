@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::{Logged, Mark, Seen};
+use quorate_cluster::test_hook::{Logged, Mark, Seen};
 
 use super::Violations;
 use super::facts::{Facts, NodeFacts};

@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::Mark;
+use quorate_cluster::test_hook::Mark;
 
 use self::facts::{Facts, is_quorum};
 pub(super) use self::succession::EPOCHS_PER_TENURE;

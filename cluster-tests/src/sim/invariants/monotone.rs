@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use quorate::ids::NodeId;
-use quorate_cluster::witness::{Mark, Seen};
+use quorate_cluster::test_hook::{Mark, Seen};
 
 use super::Violations;
 use super::facts::Facts;

@@ -4,7 +4,7 @@
 //! entry.
 
 use quorate::ids::NodeId;
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::Facts;
@@ -50,7 +50,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate_cluster::witness::Seen;
+    use quorate_cluster::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, applied, entry, mark};
 

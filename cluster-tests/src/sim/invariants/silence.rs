@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate::ids::{NodeId, SessionId};
 use quorate::time::Timestamp;
-use quorate_cluster::witness::{Deed, Mark, Seen};
+use quorate_cluster::test_hook::{Deed, Mark, Seen};
 use quorate_data::command::Action;
 use quorate_data::keyspace::Event;
 

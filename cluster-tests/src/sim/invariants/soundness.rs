@@ -5,7 +5,7 @@
 //! triggers them every few hundred entries.
 
 use quorate::ids::NodeId;
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::Facts;
@@ -28,7 +28,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate_cluster::witness::Seen;
+    use quorate_cluster::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, mark};
 

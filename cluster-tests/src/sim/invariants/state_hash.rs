@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::{Mark, Seen};
+use quorate_cluster::test_hook::{Mark, Seen};
 
 use super::Violations;
 use super::facts::Facts;
@@ -57,7 +57,7 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use quorate_cluster::witness::Seen;
+    use quorate_cluster::test_hook::Seen;
 
     use super::super::fake_cluster::{FakeCluster, mark};
 

@@ -5,7 +5,7 @@
 //! compared with those on the first node that applied it. `state_hash` checks the state itself.
 
 use quorate::ids::NodeId;
-use quorate_cluster::witness::Seen;
+use quorate_cluster::test_hook::Seen;
 
 use super::Violations;
 use super::facts::{Facts, Record};

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use quorate::ids::{FormationId, NodeId, SessionId};
-use quorate_cluster::witness::{Applied, Mark, Seen};
+use quorate_cluster::test_hook::{Applied, Mark, Seen};
 use quorate_data::command::Action;
 use quorate_data::keyspace::Event;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate::ids::{FormationId, NodeId};
-use quorate_cluster::witness::{Ballot, Seen};
+use quorate_cluster::test_hook::{Ballot, Seen};
 
 use super::Violations;
 use super::facts::Facts;
