@@ -7,7 +7,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn the_log_stays_bounded_and_a_late_comer_gets_a_snapshot() {
     const LIMIT: u64 = 16 * 1024;
-    let config = Config { snapshot_log_bytes: bytesize::ByteSize(LIMIT), ..Config::default() };
+    let config = config_with(|it| it.snapshot_log_bytes = bytesize::ByteSize(LIMIT));
     let network = MemoryNetwork::new(1);
     let first = node_with(&network, 1, config.clone()).await;
     first.consensus.form_alone().await.unwrap();
@@ -36,7 +36,7 @@ async fn the_log_stays_bounded_and_a_late_comer_gets_a_snapshot() {
 async fn the_log_stays_bounded_when_it_grows_fast_between_checks() {
     const LIMIT: usize = 64 * 1024;
     let snapshot_log_bytes = bytesize::ByteSize(LIMIT as u64);
-    let config = Config { snapshot_log_bytes, ..Config::default() };
+    let config = config_with(|it| it.snapshot_log_bytes = snapshot_log_bytes);
     let network = MemoryNetwork::new(1);
     let node = node_with(&network, 1, config).await;
     node.consensus.form_alone().await.unwrap();

@@ -62,7 +62,8 @@ impl Machines {
 
 /// Freezes the leader, overwrites `old` with `new`, and returns the old leader's next read.
 fn first_read_after_a_pause(leader_lease: bool) -> Reply {
-    let mut machines = Machines::with_three_nodes(&Config { leader_lease, ..Config::default() });
+    let mut machines =
+        Machines::with_three_nodes(&config_with(|it| it.leader_lease = leader_lease));
     let leader =
         machines.nodes.iter().position(|node| node.consensus.shared.replica.is_leader()).unwrap();
     machines.run(leader, |node| async move {

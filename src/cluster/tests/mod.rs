@@ -101,6 +101,12 @@ pub(super) async fn start(
     start_as(network, number, config, locks, store, (local, host)).await
 }
 
+fn config_with(edit: impl FnOnce(&mut Config)) -> Config {
+    let mut config = Config::default();
+    edit(&mut config);
+    config
+}
+
 async fn start_as(
     network: &MemoryNetwork,
     number: u8,
@@ -307,7 +313,7 @@ async fn with_isolated_follower(
     log_kib: u64,
 ) -> (Vec<TestNode>, TestNode) {
     let snapshot_log_bytes = bytesize::ByteSize::kib(log_kib);
-    let config = Config { snapshot_log_bytes, ..Config::default() };
+    let config = config_with(|it| it.snapshot_log_bytes = snapshot_log_bytes);
     let mut nodes = Vec::new();
     for number in 1..=3 {
         nodes.push(node_with(network, number, config.clone()).await);

@@ -85,7 +85,7 @@ fn spawn_writer(node: &TestNode) -> impl AsyncFnOnce() -> u64 + use<> {
 }
 
 fn small_log_config() -> Config {
-    Config { snapshot_log_bytes: bytesize::ByteSize::kib(16), ..Config::default() }
+    config_with(|it| it.snapshot_log_bytes = bytesize::ByteSize::kib(16))
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,7 +174,10 @@ async fn twelve_observers_share_the_voters_that_do_not_lead() {
 
 #[tokio::test(start_paused = true)]
 async fn observers_feed_each_other_when_the_voters_are_full() {
-    let config = Config { followers_max: 2, followers_of_leader_max: 1, ..Config::default() };
+    let config = config_with(|it| {
+        it.followers_max = 2;
+        it.followers_of_leader_max = 1;
+    });
     let network = MemoryNetwork::new(1);
     let nodes = voters(&network, 3, &config).await;
     let mut observers = Vec::new();
@@ -382,7 +385,7 @@ async fn a_removed_voter_that_stood_for_election_comes_back_as_an_observer() {
 async fn the_relay_pause_does_not_delay_sequential_writes_of_an_observer() {
     let network = MemoryNetwork::new(1);
     let relay_pause = Duration::from_secs(10);
-    let config = Config { relay_pause, ..Config::default() };
+    let config = config_with(|it| it.relay_pause = relay_pause);
     let voters = voters(&network, 3, &config).await;
     let observer = join(&network, 4, &voters[0], config).await;
     until_following([&observer].into_iter()).await;
