@@ -17,8 +17,8 @@ use super::arguments::{Backup, Format};
 use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::{self, Environment};
-use crate::node::operator::Request;
-use crate::node::store::access_for;
+use crate::node::lifetime::store::access_for;
+use crate::node::monitoring::operator::Request;
 
 const EXPIRING_FIELDS_NOTE: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
 

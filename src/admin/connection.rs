@@ -9,7 +9,7 @@ use super::arguments::NodeSelector;
 use super::fleet::{FleetConnection, NodePreference, STATUS_BYTES_MAX};
 use super::target::{self, Environment};
 use super::{Failure, http, plain};
-use crate::node::operator::Request;
+use crate::node::monitoring::operator::Request;
 
 pub(super) enum Connection {
     /// The URL of an HTTP port.

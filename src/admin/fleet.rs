@@ -1,6 +1,6 @@
 //! Sends operator requests to a node's cluster port, using the secret but without joining.
 //!
-//! `node/operator.rs` is the server side. The client opens no session and does not gossip, so it
+//! `node/monitoring/operator.rs` is the server side. The client opens no session and does not gossip, so it
 //! never becomes a voter.
 
 use std::io::{self, Read};
@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::target::Target;
 use super::{Failure, plain};
 use crate::node::config::Url;
-use crate::node::operator::{OPERATOR_NAME, Request, SERVICE, exchange};
+use crate::node::monitoring::operator::{OPERATOR_NAME, Request, SERVICE, exchange};
 use crate::node::rendezvous::{self, guest_transport, lookup};
 
 /// Timeout for each read of a response body.

@@ -16,7 +16,7 @@ use url::Url;
 use super::arguments::HttpAccess;
 use super::{Failure, plain, token};
 use crate::node::config::Password;
-use crate::node::operator::Request;
+use crate::node::monitoring::operator::Request;
 use crate::server::http::token::HEADER as TOKEN_HEADER;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);

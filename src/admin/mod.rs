@@ -10,7 +10,7 @@
 //!
 //! | where is | place |
 //! |---|---|
-//! | `quorate status` without an HTTP port | the cluster: `src/admin/target.rs`; the node: `src/admin/fleet.rs`; the answer: `src/node/operator.rs` |
+//! | `quorate status` without an HTTP port | the cluster: `src/admin/target.rs`; the node: `src/admin/fleet.rs`; the answer: `src/node/monitoring/operator.rs` |
 
 mod arguments;
 mod backup;

@@ -9,7 +9,7 @@ use super::connection::Connection;
 use super::fleet::NodePreference;
 use super::target::Environment;
 use super::{Failure, confirm, plain};
-use crate::node::operator::Request;
+use crate::node::monitoring::operator::Request;
 
 pub(super) fn recover(arguments: &Recover) -> Result<String, Failure> {
     let request = if arguments.dry_run { Request::RecoverDryRun } else { Request::Recover };

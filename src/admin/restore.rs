@@ -17,8 +17,8 @@ use super::arguments::Restore;
 use super::target::{self, Environment};
 use super::{Failure, answer, confirm, runtime};
 use crate::node::Config;
+use crate::node::lifetime::store::RESTORE_TIME_MARK;
 use crate::node::rendezvous::{ClusterDir, Options};
-use crate::node::store::RESTORE_TIME_MARK;
 use crate::server::Ports;
 
 impl Restore {

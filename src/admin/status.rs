@@ -14,7 +14,7 @@ use super::connection::Connection;
 use super::fleet::{NodePreference, is_light};
 use super::target::Environment;
 use super::{Failure, answer, plain};
-use crate::node::operator::Request;
+use crate::node::monitoring::operator::Request;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Above this many light nodes, the table has a row for each host. It is also the most such rows.

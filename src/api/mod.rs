@@ -20,8 +20,8 @@
 //! | where is | place |
 //! |---|---|
 //! | a call of a presence | `src/api/presence/contract.rs`; without a leader: `src/api/presence/cluster.rs` |
-//! | a Rust room | its task: `src/api/room/runner.rs`; why no message is lost: `src/api/room/relay.rs`, `src/api/room/room_seat.rs`; how it delays a leave: `src/node/leave_delay.rs` |
-//! | the listing of rooms | the calls: `src/api/presence/driver/mod.rs`; a search: `src/node/rooms.rs`, `src/node/listings/cache.rs`; who reads `clients`: `src/node/listings/access.rs`, `bindings/node/lib/internals/colyseus/matchmaker.cjs` |
+//! | a Rust room | its task: `src/api/room/runner.rs`; why no message is lost: `src/api/room/relay.rs`, `src/api/room/room_seat.rs`; how it delays a leave: `src/node/lifetime/leave_delay.rs` |
+//! | the listing of rooms | the calls: `src/api/presence/driver/mod.rs`; a search: `src/node/game_rooms/rooms.rs`, `src/node/listings/cache.rs`; who reads `clients`: `src/node/listings/access.rs`, `bindings/node/lib/internals/colyseus/matchmaker.cjs` |
 //! | a fleet for a game's tests | in memory: `src/api/testing.rs`; the UDP relay: `src/net/transport/relay.rs`; in Node.js: `bindings/node/testing.cjs` |
 
 mod argument;

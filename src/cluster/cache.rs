@@ -1,7 +1,7 @@
 //! The methods through which the node uses the cluster as a cache: evicting keys at the memory
 //! limit, and tracking the keys that Redis clients have cached.
 //!
-//! `requests/eviction.rs` and `session/tracking.rs` do the work, and `node/cache.rs` has the tasks.
+//! `requests/eviction.rs` and `session/tracking.rs` do the work, and `node/redis_clients/cache.rs` has the tasks.
 //! Invariant: only the functions that are `async` wait for other nodes.
 
 use std::sync::Arc;

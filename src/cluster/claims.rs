@@ -1,7 +1,7 @@
 //! Reads from this node's state who owns each *claim* (a named, cluster-wide lock), and which hash
 //! fields belong to this node's session.
 //!
-//! `keyspace/claims.rs` stores them, and `node/claims.rs` has the public calls. Invariant: one read
+//! `keyspace/claims.rs` stores them, and `node/ownership/claims.rs` has the public calls. Invariant: one read
 //! sees claims and sessions of the same instant.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,8 +18,8 @@
 //! | where is | place |
 //! |---|---|
 //! | what a node answers to another one | `src/cluster/serve.rs` |
-//! | a light node | the design: `src/cluster/light/mod.rs`; who is one: `src/cluster/voters/copies.rs`; its start: `src/node/fleet/lookup.rs`; its reads: `src/node/queries.rs`; its replies: `src/raft/replica/feeds.rs`, `src/raft/replica/mirror.rs` |
-//! | a store | who may serve: `src/raft/replica/serving_permit.rs`; who continues: `src/cluster/recovery/machine/decision/store.rs`, `src/cluster/recovery/machine/acquisition.rs`; the setting: `src/node/store.rs` |
+//! | a light node | the design: `src/cluster/light/mod.rs`; who is one: `src/cluster/voters/copies.rs`; its start: `src/node/fleet/lookup.rs`; its reads: `src/node/calls/queries.rs`; its replies: `src/raft/replica/feeds.rs`, `src/raft/replica/mirror.rs` |
+//! | a store | who may serve: `src/raft/replica/serving_permit.rs`; who continues: `src/cluster/recovery/machine/decision/store.rs`, `src/cluster/recovery/machine/acquisition.rs`; the setting: `src/node/lifetime/store.rs` |
 //! | what happens when two clusters meet | who yields: `src/cluster/recovery/machine/decision/mod.rs`, `src/raft/replica/history.rs`; how: `src/cluster/recovery/machine/moves.rs`; the merge: `src/node/fleet/merge.rs`; what is safe to carry over: `src/data/keyspace/snapshot/merge.rs` |
 //! | a backup | `src/cluster/backup.rs`, `src/disk/log/file.rs`, `src/admin/backup.rs` |
 

@@ -1,7 +1,7 @@
 //! Gives the node its copy of the Redis ACL users, and waits until a change of them has reached all
 //! nodes.
 //!
-//! `keyspace/users.rs` stores the users, and `node/users.rs` decides whether the copy is current.
+//! `keyspace/users.rs` stores the users, and `node/redis_clients/users.rs` decides whether the copy is current.
 //! Invariant: the copy changes before any reply or read that follows the change in the log.
 
 use std::time::Duration;

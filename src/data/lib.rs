@@ -16,15 +16,15 @@
 //! | the list of all commands | `src/data/command/table.rs` |
 //! | an error text that Redis clients know | `src/data/command/reply.rs` |
 //! | the feature level, the shared settings | the levels: `src/data/command/level.rs`; in the state: `src/data/keyspace/cluster.rs`; who raises it: `src/raft/requests/features`; who is refused: `src/net/transport/capabilities.rs` |
-//! | the size of the state, `OOM` | the formula: `src/data/keyspace/cost/footprint.rs`; refusals: `src/data/keyspace/cost/quota.rs`; the default: `src/raft/replica/budget.rs`; the warning: `src/node/memory.rs` |
+//! | the size of the state, `OOM` | the formula: `src/data/keyspace/cost/footprint.rs`; refusals: `src/data/keyspace/cost/quota.rs`; the default: `src/raft/replica/budget.rs`; the warning: `src/node/monitoring/memory.rs` |
 //! | the keys of Colyseus and Socket.IO in a full state or a flush | `src/data/keyspace/protected.rs` |
-//! | `CLIENT TRACKING` | what has changed: `src/data/keyspace/changes.rs`; who is told: `src/raft/session/tracking.rs`; when: `src/server/resp/tracking.rs`; a lost leader: `src/node/cache.rs` |
+//! | `CLIENT TRACKING` | what has changed: `src/data/keyspace/changes.rs`; who is told: `src/raft/session/tracking.rs`; when: `src/server/resp/tracking.rs`; a lost leader: `src/node/redis_clients/cache.rs` |
 //! | following a hash | what has changed: `src/data/keyspace/follow.rs`; the queues: `src/raft/session/followers.rs`; gaps and light nodes: `src/node/follow`; the types: `src/api/follower.rs` |
-//! | a claim | owner, epoch and saved state: `src/data/keyspace/claims.rs`; the calls: `src/node/claims.rs`; saves as differences: `src/data/command/extensions/delta.rs`; its loss: `src/node/local_claims.rs` |
-//! | users and their rights | rules: `src/data/command/users`; in the state and the log: `src/data/keyspace/users.rs`; the file, and nodes that are cut off: `src/node/users.rs`; a connection: `src/server/resp/login.rs` |
+//! | a claim | owner, epoch and saved state: `src/data/keyspace/claims.rs`; the calls: `src/node/ownership/claims.rs`; saves as differences: `src/data/command/extensions/delta.rs`; its loss: `src/node/ownership/local_claims.rs` |
+//! | users and their rights | rules: `src/data/command/users`; in the state and the log: `src/data/keyspace/users.rs`; the file, and nodes that are cut off: `src/node/redis_clients/users.rs`; a connection: `src/server/resp/login.rs` |
 //! | a Lua script | words: `src/data/command/script.rs`; who runs it, and when: `src/raft/requests/order.rs`; what it can call: `src/data/keyspace/lua/speculative_run.rs`; Lua: `src/data/lua` |
 //! | `FUNCTION`, `FCALL` | words: `src/data/command/function.rs`; the state: `src/data/keyspace/lua/libraries.rs`; Lua: `src/data/lua/library.rs` |
-//! | `PUBSUB` in a script | the exchange: `src/data/command/subscribers.rs`; the caller's node: `src/node/script_pubsub.rs`; the leader: `src/data/keyspace/lua/script_pubsub.rs` |
+//! | `PUBSUB` in a script | the exchange: `src/data/command/subscribers.rs`; the caller's node: `src/node/redis_clients/script_pubsub.rs`; the leader: `src/data/keyspace/lua/script_pubsub.rs` |
 //! | an RDB file, `DUMP`, `RESTORE` | the formats: `src/data/rdb`; values on their way in and out: `src/data/keyspace/keys/dump.rs` |
 
 #![expect(

@@ -19,9 +19,9 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 use super::handles::Handles;
 use super::hosting::Readiness;
-use super::life::Life;
-use super::life_watch::LifeWatch;
 use super::overview::Recorder;
+use crate::node::lifetime::life::Life;
+use crate::node::lifetime::life_watch::LifeWatch;
 
 /// When the channel is full, the oldest events are dropped.
 const CHANNEL_CAPACITY: usize = 1024;

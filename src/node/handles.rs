@@ -12,9 +12,9 @@ use quorate_net::pubsub::PubSub;
 use quorate_net::transport::Transport;
 
 use super::Config;
-use super::life_watch::LifeWatch;
-use super::members::Members;
-use super::quorum::Quorum;
+use crate::node::calls::quorum::Quorum;
+use crate::node::lifetime::life_watch::LifeWatch;
+use crate::node::peers::members::Members;
 
 /// A node's identity, its lower layers, and the views of them that most parts use.
 pub(super) struct Handles {

@@ -10,26 +10,20 @@
 // `Node`. One that makes requests through it, as a claim or a query does, gets it as an argument.
 // The price is a constructor and a few clones for each part.
 //
-// | methods of `Node` | file |
-// |---|---|
-// | starting | `assembly.rs` |
-// | waiting for readiness, draining, leaving | `lifecycle.rs` |
-// | commands, backups; reads; reads that need a replica | `requests.rs`; `reads.rs`; `queries.rs` |
-// | pub/sub, byte streams, events | `messages.rs` |
-// | claims | `claims.rs` |
-// | status and settings | `report.rs` |
-// | addresses of the ports | `ports.rs` |
-// | health checks and deploys | `hosting/calls.rs` |
-// | background tasks | `tasks.rs` |
-//
 // | folder | owns |
 // |---|---|
+// | `calls` | the way of a command: writes, reads, and queries to a gateway |
+// | `lifetime` | starting, the states of a node, its tasks, draining and leaving |
+// | `ownership` | claims |
+// | `peers` | who is in the cluster; messages and byte streams |
+// | `game_rooms` | searches for game rooms, the lock of a join, and counts of clients that stay out of the log |
+// | `redis_clients` | users, the addresses of the ports, notifications, eviction, RDB files, and scripts that publish |
+// | `monitoring` | building the status, measurements, and the operator's requests |
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
 // | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that goes out of service |
 // | `overview` | the status page's data: reports of nodes, rooms, names of processes, recent events, and what light nodes tell their gateway |
 // | `listings` | the rows of game rooms: filters, sorting, and a cache that makes searches cheap |
-// | `deferred` | counts of clients that stay out of the log until somebody reads them |
 // | `config` | the settings of all modules as a TOML file, and the relations between them |
 // | `rendezvous` | processes of one user on one machine find each other and form one cluster, without configuration; with a URL they join a fleet |
 // | `rendezvous/journal` | a node's journal, and the removal of superseded copies |
@@ -38,83 +32,37 @@
 // |---|---|
 // | `QUORATE_URL` | its text: `src/node/config/url.rs`; address, port and files: `src/node/rendezvous/fleet.rs`; bootstrap: `src/node/fleet/bootstrap.rs` |
 // | a hosting platform | its variables: `src/node/config/platform.rs`; its DNS: `src/node/fleet/dns_history.rs`; a hand-over through the store: `src/cluster/store/hand_over.rs` |
-// | the tasks of a node, and what their failure does | `src/node/tasks.rs`, `src/cluster/tasks.rs`, `src/base/task/owner.rs` |
-// | which replies wait for the store | `src/node/permanent.rs` |
-// | a process that drains | `src/node/drain.rs`; signals in Node.js: `bindings/node/lib/process/shutdown.cjs` |
+// | the tasks of a node, and what their failure does | `src/node/lifetime/tasks.rs`, `src/cluster/tasks.rs`, `src/base/task/owner.rs` |
+// | which replies wait for the store | `src/node/calls/permanent.rs` |
+// | a process that drains | `src/node/lifetime/drain.rs`; signals in Node.js: `bindings/node/lib/process/shutdown.cjs` |
 // | a second secret in the URL | `src/node/rendezvous/secrets.rs` |
-// | how is a key bound | patterns: `src/node/bind.rs`; a connection: `src/server/resp/binding.rs`; the effect: `src/data/keyspace/bound/mod.rs` |
-// | `CLIENT LIST` and `WAIT` across nodes | `src/node/client_queries.rs`; `src/node/overview/replica_count.rs` |
-// | the search and the lock of a Colyseus join | `src/node/matchmaking.rs` |
-// | a read of a light node | `src/node/queries.rs`; how others find its ports: `src/node/ports.rs` |
+// | how is a key bound | patterns: `src/node/calls/bind.rs`; a connection: `src/server/resp/binding.rs`; the effect: `src/data/keyspace/bound/mod.rs` |
+// | `CLIENT LIST` and `WAIT` across nodes | `src/node/redis_clients/client_queries.rs`; `src/node/overview/replica_count.rs` |
+// | the search and the lock of a Colyseus join | `src/node/game_rooms/matchmaking.rs` |
+// | a read of a light node | `src/node/calls/queries.rs`; how others find its ports: `src/node/redis_clients/ports.rs` |
 
-mod assembly;
-#[doc(hidden)]
-pub mod bind;
-mod bound;
-mod cache;
+pub(crate) mod calls;
 pub mod causes;
-mod claimed_facts;
-mod claims;
-mod client_queries;
 pub mod config;
-mod deferred;
-mod drain;
-pub(crate) mod dumps;
 mod error;
 pub mod events;
-mod features;
 mod fleet;
 pub(crate) mod follow;
-pub(crate) mod functions;
-mod gossip;
+pub(crate) mod game_rooms;
 mod handles;
 mod hosting;
-pub(crate) mod idle_time;
-mod leave_delay;
-mod leave_hook;
-mod life;
-mod life_watch;
-mod lifecycle;
+pub(crate) mod lifetime;
 pub(crate) mod listings;
-mod local_claims;
-pub(crate) mod matchmaking;
-mod members;
-mod memory;
-mod messages;
-#[doc(hidden)]
-pub mod meter;
-mod notify;
-pub(crate) mod operator;
+pub(crate) mod monitoring;
 #[doc(hidden)]
 pub mod overview;
-mod peer_links;
-mod permanent;
-mod port_auth;
-mod ports;
-pub(crate) mod queries;
-mod quorum;
-mod reads;
-mod redis_endpoints;
-mod removals;
+mod ownership;
+mod peers;
+pub(crate) mod redis_clients;
 pub mod rendezvous;
-mod report;
-mod requests;
-pub(crate) mod rooms;
-mod script_messages;
-mod script_pubsub;
-mod shutdown;
-mod stall;
 pub mod status;
-pub(crate) mod store;
-mod streams;
-pub(crate) mod system;
-mod tasks;
 #[cfg(test)]
 mod tests;
-mod trial;
-mod tunnels;
-mod users;
-mod vacant_claims;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -128,56 +76,60 @@ pub use quorate_cluster::{DurableError, Recovered, Refusal};
 pub use quorate_data::keyspace::Usage;
 
 #[doc(hidden)]
-pub use self::assembly::Parts;
-pub(crate) use self::assembly::{Footing, copy_variable, lock_location, random};
-use self::bind::Patterns;
+pub use self::calls::bind;
+use self::calls::bind::Patterns;
 #[doc(hidden)]
-pub use self::bound::Bound;
-use self::cache::Caching;
-pub use self::claims::{Claim, ClaimError, ClaimOwner};
-use self::client_queries::ClientQueries;
-pub(crate) use self::client_queries::ClientQueryHandler;
+pub use self::calls::bound::Bound;
+use self::calls::quorum::Quorum;
+use self::calls::reads::LocalCopy;
+#[doc(hidden)]
+pub use self::calls::requests::{Consistency, Interrupt};
 pub use self::config::Config;
-use self::deferred::DeferredCounts;
-use self::drain::Drain;
-use self::dumps::Dumps;
 pub use self::error::{Error, StartError};
 use self::events::EventBus;
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
 pub(crate) use self::fleet::{Hosting, Machine};
+use self::game_rooms::deferred::DeferredCounts;
+use self::game_rooms::rooms::RoomIndex;
 use self::handles::Handles;
 pub use self::hosting::Health;
 #[doc(hidden)]
 pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period, hold_start};
 use self::hosting::{GameServer, Readiness, Start};
-use self::idle_time::IdleTimeService;
-pub(crate) use self::leave_delay::{LeaveDelay, LeaveStep};
-pub(crate) use self::leave_hook::LeaveHook;
-use self::life_watch::LifeWatch;
-use self::local_claims::LocalClaims;
-use self::members::Members;
-use self::meter::LatencyHistogram;
-use self::notify::Notifier;
+#[doc(hidden)]
+pub use self::lifetime::assembly::Parts;
+pub(crate) use self::lifetime::assembly::{Footing, copy_variable, lock_location, random};
+use self::lifetime::drain::Drain;
+pub(crate) use self::lifetime::leave_delay::{LeaveDelay, LeaveStep};
+pub(crate) use self::lifetime::leave_hook::LeaveHook;
+use self::lifetime::life_watch::LifeWatch;
+use self::lifetime::shutdown::Shutdown;
+use self::lifetime::stall::Stalls;
+#[doc(hidden)]
+pub use self::monitoring::meter;
+use self::monitoring::meter::LatencyHistogram;
 use self::overview::{Overview, Recorder, ReplicaCounter};
-use self::port_auth::PortAuth;
-pub(crate) use self::ports::PortNumber;
-use self::ports::Ports;
-use self::quorum::Quorum;
-use self::reads::LocalCopy;
+pub use self::ownership::claims::{Claim, ClaimError, ClaimOwner};
+use self::ownership::local_claims::LocalClaims;
+use self::ownership::vacant_claims::VacancyReader;
+pub use self::ownership::vacant_claims::Vacant;
+use self::peers::members::Members;
+use self::peers::tunnels::ByteStreams;
+use self::redis_clients::cache::Caching;
+use self::redis_clients::client_queries::ClientQueries;
+pub(crate) use self::redis_clients::client_queries::ClientQueryHandler;
+use self::redis_clients::dumps::Dumps;
+use self::redis_clients::idle_time::IdleTimeService;
+use self::redis_clients::notify::Notifier;
+use self::redis_clients::port_auth::PortAuth;
+pub(crate) use self::redis_clients::ports::PortNumber;
+use self::redis_clients::ports::Ports;
 #[doc(hidden)]
-pub use self::redis_endpoints::RedisEndpoint;
-use self::redis_endpoints::RedisEndpoints;
-#[doc(hidden)]
-pub use self::requests::{Consistency, Interrupt};
-use self::rooms::RoomIndex;
-use self::shutdown::Shutdown;
-use self::stall::Stalls;
+pub use self::redis_clients::redis_endpoints::RedisEndpoint;
+use self::redis_clients::redis_endpoints::RedisEndpoints;
+use self::redis_clients::users::Acl;
 pub use self::status::Status;
-use self::tunnels::ByteStreams;
-use self::users::Acl;
-use self::vacant_claims::VacancyReader;
-pub use self::vacant_claims::Vacant;
 
 /// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`],
 /// even if all clones are dropped.

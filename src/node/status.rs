@@ -13,7 +13,7 @@ pub use quorate_cluster::StoreStatus;
 use serde::{Serialize, Serializer};
 
 #[doc(inline)]
-pub use super::meter::CLASSES;
+pub use crate::node::monitoring::meter::CLASSES;
 
 /// A snapshot of a node's state and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

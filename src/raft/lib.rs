@@ -30,7 +30,7 @@
 //!
 //! | where is | place |
 //! |---|---|
-//! | eviction | when and how much: `src/raft/requests/eviction.rs`; which keys: `src/data/keyspace/eviction`; reports of reads: `src/node/cache.rs` |
+//! | eviction | when and how much: `src/raft/requests/eviction.rs`; which keys: `src/data/keyspace/eviction`; reports of reads: `src/node/redis_clients/cache.rs` |
 //! | the count of votes | in openraft, which `src/raft/replica/engine.rs` sets up |
 //! | what a leader sends at once, and what a follower may conclude | `src/raft/replica/outbox.rs`, `src/raft/replica/acks.rs` |
 //! | who feeds an observer | `src/raft/observers/sources.rs` |

@@ -13,13 +13,13 @@
 //!
 //! | where is | place |
 //! |---|---|
-//! | `SAVE`, `redis-cli --rdb` | `src/server/resp/commands/saving.rs`, `src/node/dumps.rs` |
+//! | `SAVE`, `redis-cli --rdb` | `src/server/resp/commands/saving.rs`, `src/node/redis_clients/dumps.rs` |
 //! | the ports of an embedded node | `src/server/ports.rs`; in Node.js: `bindings/node/lib/client/ports.cjs` |
 //! | who may use an HTTP route | this machine: `src/server/http/guard.rs`, `src/server/http/token.rs`; others: `src/server/http/page/admission.rs` |
-//! | a reply that the port completes | `src/server/resp/amend.rs`; a script in `MONITOR`: `src/data/command/script_notes.rs`; `OBJECT IDLETIME`: `src/node/idle_time.rs` |
+//! | a reply that the port completes | `src/server/resp/amend.rs`; a script in `MONITOR`: `src/data/command/script_notes.rs`; `OBJECT IDLETIME`: `src/node/redis_clients/idle_time.rs` |
 //! | `quorate follow --promote` | `src/server/migration/stages.rs`; a replica's keys: `src/data/keyspace/bridge.rs` |
 //! | the order of commands on different connections | `src/server/resp/ticket_queue.rs`, `src/server/resp/pending_writes.rs` |
-//! | the node that a Redis client is sent to | `src/server/resp/discovery.rs`, `src/node/redis_endpoints.rs` |
+//! | the node that a Redis client is sent to | `src/server/resp/discovery.rs`, `src/node/redis_clients/redis_endpoints.rs` |
 //! | what the status page says about trouble | `src/server/http/page/advice.js`; the status of a process: `src/server/http/page/processes.js` |
 
 pub mod http;

@@ -16,7 +16,7 @@ use super::fleet::NodePreference;
 use super::target::Environment;
 use super::{Command, Failure, backup, keygen, recover, reset, runtime};
 use crate::node::config::Url;
-use crate::node::operator::Request;
+use crate::node::monitoring::operator::Request;
 use crate::node::rendezvous::{Options, Root};
 use crate::node::status::{Role, State};
 use crate::node::{Config, Node};

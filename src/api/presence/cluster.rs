@@ -23,7 +23,7 @@ use super::pipeline::{FailedBatch, Failures};
 use super::request::{ParsedRequest, parse};
 use super::retry::{self, Batch};
 use super::{Asked, Config, Error, Pipeline, Presence, Subscription, typed_reply};
-use crate::node::bind::Patterns;
+use crate::node::calls::bind::Patterns;
 use crate::node::{self, Interrupt, Node};
 
 /// A presence backed by a cluster node. Clones are cheap and share state; several presences may use

@@ -25,7 +25,7 @@ use quorate_net::pubsub::{Error, Kind, PubSub};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, SeqAccess, Visitor};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::node::bind::{Bind, BindTo};
+use crate::node::calls::bind::{Bind, BindTo};
 
 /// The error that Colyseus itself raises for an unanswered call, so that its usual handling
 /// applies.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_net::pubsub::QueueLimits;
 use serde::{Deserialize, Serialize};
 
-use crate::node::bind::Bind;
+use crate::node::calls::bind::Bind;
 
 /// Settings of a [`ClusterPresence`](super::ClusterPresence).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -148,7 +148,7 @@ pub fn may_need_protection(requests: &[Request]) -> bool {
     requests.iter().flat_map(Request::as_slice).any(|it| is_flush(it) || written_key(it).is_some())
 }
 
-/// The hash in which a node marks that its listings have outdated counts (see `node/deferred`).
+/// The hash in which a node marks that its listings have outdated counts (see `node/game_rooms/deferred`).
 pub const COUNT_MARKERS_KEY: &str = "colyseus:deferred";
 
 /// Returns a sort key that groups bound keys by the reserve that they may use, for restoring them

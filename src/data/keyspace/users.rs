@@ -8,7 +8,7 @@
 //! Every node skips a request whose guard is outdated. Asking the leader for the current
 //! permissions first would cost each write a round trip. Published messages are not in the log and
 //! have no guard, so a cluster with users stops them while it has no majority; see
-//! `src/node/users.rs`.
+//! `src/node/redis_clients/users.rs`.
 
 use std::sync::{Arc, LazyLock};
 

@@ -15,7 +15,7 @@
 //! | Arguments and replies | `value.rs` |
 //! | The libraries `cjson`, `cmsgpack`, `struct` and `bit` | `json.rs`, `message_pack.rs`, `struct_pack.rs`, `bits.rs` |
 //! | Replacements for parts of `string` and `math` | `string_lib.rs`, `pattern.rs`, `random.rs` |
-//! | `PUBSUB` in a script | `src/node/script_pubsub.rs` |
+//! | `PUBSUB` in a script | `src/node/redis_clients/script_pubsub.rs` |
 
 #![expect(
     clippy::wildcard_enum_match_arm,

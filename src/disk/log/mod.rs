@@ -23,7 +23,7 @@
 //! | `snapshot-NUMBER.part` | A snapshot that is still being written. | `file.rs` |
 //! | `yielded-log-NUMBER`, `yielded-snapshot-NUMBER` | The files that the node set aside when it last gave up its state to join another cluster. | `aside.rs` |
 //! | `yielding` | An empty marker that exists while those files are being renamed. | `aside.rs` |
-//! | `dump.rdb` | The file that `SAVE` writes, in the format of Redis. | `src/node/dumps.rs` |
+//! | `dump.rdb` | The file that `SAVE` writes, in the format of Redis. | `src/node/redis_clients/dumps.rs` |
 
 #[doc(hidden)]
 pub mod aside;

@@ -42,7 +42,7 @@ pub(crate) use self::url::DnsTrust;
 pub use self::url::Url;
 pub(super) use self::validation::FRAME_MARGIN;
 #[doc(inline)]
-pub use super::bind::{Bind, BindTo};
+pub use crate::node::calls::bind::{Bind, BindTo};
 
 /// The settings of a node, without its ports. For a file that also configures ports, use
 /// [`Builder::config_file`](crate::Builder::config_file).

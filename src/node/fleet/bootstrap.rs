@@ -49,7 +49,7 @@ use tokio::time::Instant;
 use super::facts::{self, FORMER_INDEX, START_INDEX, STORED_INDEX};
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
 use super::{Fleet, dns, former_state, merge, seeds};
-use crate::node::life::LifeEvent;
+use crate::node::lifetime::life::LifeEvent;
 use crate::node::{Config, Node};
 
 /// Interval between steps without any event. Consensus forgets a member that no step repeats.

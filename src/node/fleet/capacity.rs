@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Fleet;
-use crate::node::operator::{self, Request};
-use crate::node::{Node, claimed_facts};
+use crate::node::Node;
+use crate::node::monitoring::operator::{self, Request};
+use crate::node::peers::claimed_facts;
 
 const CLAIM_PREFIX: &[u8] = b"\0quorate:capacity:";
 /// The time between the signal and the kill that most platforms give a process.

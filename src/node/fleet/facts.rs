@@ -83,7 +83,8 @@ pub(in crate::node) fn is_in_memory(facts: &Facts) -> bool {
 fn traits(facts: &Facts) -> Option<NodeTraits> {
     Some(NodeTraits {
         is_durable: read(facts, DISK)?,
-        may_vote: read(facts, VOTE).unwrap_or(true) || crate::node::drain::is_draining(facts),
+        may_vote: read(facts, VOTE).unwrap_or(true)
+            || crate::node::lifetime::drain::is_draining(facts),
         is_starting: facts.others.contains_key(STARTS),
         boot: read(facts, BOOT),
         machine: read(facts, MACHINE),
@@ -146,7 +147,9 @@ pub(super) fn forward_turnover(fleet: &Fleet, view: &View) {
             && it.facts.others.get(FETCHES).is_some_and(|it| Some(it) == formation.as_ref())
     };
     let is_silent = |it: &&Member| {
-        !it.alive && it.facts.state == State::Ready && !crate::node::drain::is_draining(&it.facts)
+        !it.alive
+            && it.facts.state == State::Ready
+            && !crate::node::lifetime::drain::is_draining(&it.facts)
     };
     let members = view.values().filter(|it| it.facts.formation == fleet.consensus.formation());
     let timeouts = members.filter_map(|it| it.facts.others.get(TIMEOUTS));

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::seeds::{self, Contact, DialOutcome, Origin, SeedTable};
 use super::{Fleet, dns};
-use crate::node::operator::OPERATOR_NAME;
+use crate::node::monitoring::operator::OPERATOR_NAME;
 
 /// Time without a leader after which a light node begins to ask.
 const ORPHAN_DELAY: Duration = Duration::from_millis(1_500);

@@ -10,7 +10,7 @@
 //! | the rules for keys, claims, libraries, users and settings, and their limits | `src/data/keyspace/snapshot/merge.rs` |
 //! | the files with the conflicts | `merge_files.rs` |
 //! | why a machine that returns with an old copy does not repeat a merge | `merge_marker.rs` |
-//! | how a Redis port that had users stays closed if the winner has none | `src/node/users.rs` |
+//! | how a Redis port that had users stays closed if the winner has none | `src/node/redis_clients/users.rs` |
 //!
 //! `docs/fleet/recovery.md` says how a fleet can split, and what an operator does with the files.
 

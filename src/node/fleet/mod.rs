@@ -56,8 +56,8 @@ use super::{Node, StartError};
 use crate::node::config::Config;
 use crate::node::handles::Handles;
 use crate::node::hosting::Start;
-use crate::node::life_watch::LifeWatch;
-use crate::node::members::Members;
+use crate::node::lifetime::life_watch::LifeWatch;
+use crate::node::peers::members::Members;
 
 /// How long a node that returns to gossip stays there, whatever the seeds advise.
 ///
@@ -213,7 +213,7 @@ impl Fleet {
         socket: Socket,
         address: SocketAddr,
     ) -> Result<(), StartError> {
-        let rng_seed = super::assembly::random()?;
+        let rng_seed = crate::node::lifetime::assembly::random()?;
         let credentials = self.config.credentials(rng_seed)?;
         let parts = transport::Parts { socket, rng_seed };
         Ok(self.transport.listen_also(&credentials, parts, address)?)

@@ -21,7 +21,7 @@ use quorate_net::transport::{DialError, DialErrorKind, Error, LinkInfo, Peer};
 use tokio::time::Instant;
 
 use super::{Fleet, closed_ports, dns};
-use crate::node::operator;
+use crate::node::monitoring::operator;
 
 /// Delay before redialling an address that refused the connection or belongs to this node.
 const REDIAL_DELAY: Duration = Duration::from_secs(5);

@@ -26,8 +26,8 @@ use super::{ServerState, Stance, StartStage};
 use crate::node::LeaveDelay;
 use crate::node::handles::Handles;
 use crate::node::hosting::Start;
-use crate::node::life_watch::LifeWatch;
-use crate::node::stall::Stalls;
+use crate::node::lifetime::life_watch::LifeWatch;
+use crate::node::lifetime::stall::Stalls;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const PROLONG_INTERVAL: Duration = Duration::from_millis(250);

@@ -34,7 +34,7 @@ use tokio::sync::watch;
 use crate::node::fleet;
 use crate::node::fleet::Fleet;
 use crate::node::handles::Handles;
-use crate::node::life_watch::LifeWatch;
+use crate::node::lifetime::life_watch::LifeWatch;
 
 tokio::task_local! {
     static IS_HELD: ();

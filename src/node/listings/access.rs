@@ -1,6 +1,6 @@
 //! Detects which requests read or write the listings, and which changes concern only `clients`.
 //!
-//! `node/deferred` keeps such changes out of the log while nobody reads them. If in doubt, a
+//! `node/game_rooms/deferred` keeps such changes out of the log while nobody reads them. If in doubt, a
 //! request counts as a reader, which only costs log entries.
 
 use bytes::Bytes;

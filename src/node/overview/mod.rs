@@ -57,9 +57,9 @@ pub(crate) use self::remote::{Call, PageQuery, call_replica};
 pub(crate) use self::replica_count::ReplicaCounter;
 pub(crate) use self::rooms::RUST_ROOMS_KEY;
 use super::Node;
-use super::deferred::{READERS_QUERY, RECALL_QUERY};
+use crate::node::game_rooms::deferred::{READERS_QUERY, RECALL_QUERY};
 use crate::node::handles::Handles;
-use crate::node::members::Members;
+use crate::node::peers::members::Members;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::REPLY_TIMEOUT;
 use super::remote::{Call, call_replica};
 use crate::node::Node;
-use crate::node::members::{MemberRecord, Members};
+use crate::node::peers::members::{MemberRecord, Members};
 
 const PID_FACT: &str = "pid";
 /// The process's name in PM2 or Kubernetes.

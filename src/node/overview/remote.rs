@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::light_updates::LightUpdate;
 use super::{key, process, rooms};
-use crate::node::queries::Query;
+use crate::node::calls::queries::Query;
 use crate::node::{Error, Node};
 
 /// Shorter than the browser's timeout, so that the page can show the reason.

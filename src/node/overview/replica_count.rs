@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{POSITION_QUERY, ask_peer};
 use crate::node::handles::Handles;
-use crate::node::members::Members;
+use crate::node::peers::members::Members;
 
 /// Backoff between polls of a node. The member list is also rechecked every [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(1);

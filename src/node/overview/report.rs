@@ -6,11 +6,12 @@
 
 use serde::Serialize;
 
+use crate::node::Node;
+use crate::node::monitoring::system;
 use crate::node::status::{
     ManagerStatus, MessagesStatus, PeerStreamStatus, RaftStatus, RequestsStatus, State,
     SubscribersStatus,
 };
-use crate::node::{Node, system};
 
 const UNHEALTHY_LINKS_MAX: usize = 10;
 const SLOW_SUBSCRIBERS_MAX: usize = 5;

@@ -21,7 +21,7 @@ use quorate_net::transport::{
 
 use super::{Error, address};
 use crate::node::config::Url;
-use crate::node::store::access_for;
+use crate::node::lifetime::store::access_for;
 use crate::node::{Config, random};
 
 /// How long a seed may take to dial back and answer.

@@ -9,7 +9,7 @@ use quorate_net::transport::MemoryNetwork;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{TEST_TIMEOUT, address, command, config, exec, node, run, start, three_nodes};
-use crate::node::bind::{Bind, BindTo};
+use crate::node::calls::bind::{Bind, BindTo};
 use crate::node::*;
 
 async fn write_bound(node: &Node, words: &str) {

@@ -17,9 +17,9 @@ use tokio::time::{sleep, timeout};
 
 use super::bound::{bulk, until};
 use super::{TEST_TIMEOUT, address, command, config, exec, parts};
-use crate::node::functions::acknowledge_function;
+use crate::node::game_rooms::rooms::RoomTable;
 use crate::node::listings::{Conditions, Order, Row, Search, Sort, Table};
-use crate::node::rooms::RoomTable;
+use crate::node::redis_clients::functions::acknowledge_function;
 use crate::node::*;
 
 const AUTO: CopyMode = CopyMode::Count(3);

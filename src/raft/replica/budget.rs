@@ -1,6 +1,6 @@
 //! Calculates how large a state a node can hold within its system's memory limits.
 //!
-//! `node/system.rs` reads the limits, and the leader knows how many nodes share a machine.
+//! `node/monitoring/system.rs` reads the limits, and the leader knows how many nodes share a machine.
 //! Invariant: the result depends on limits and never on free memory, so it changes only when a
 //! member joins or leaves.
 

@@ -18,7 +18,7 @@
 //!
 //! This file also compares the wall clock with the replicated Unix time; `requests/unix_time.rs`
 //! acts on a difference. `src/data/keyspace/expiry/sweep.rs` removes expired keys, and
-//! `src/node/reads.rs` decides when a read sees a key as expired.
+//! `src/node/calls/reads.rs` decides when a read sees a key as expired.
 
 use std::time::Duration;
 

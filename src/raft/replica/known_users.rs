@@ -14,7 +14,7 @@ pub struct KnownUsers {
     /// Whether the copy is recent enough to serve clients.
     pub is_current: bool,
     /// The cluster's users, while they are open to all and this node keeps earlier ones in effect.
-    /// `node/users.rs` ends that.
+    /// `node/redis_clients/users.rs` ends that.
     pub withheld: Option<Arc<Users>>,
     /// Whether `users` is from the stored copy of another cluster.
     pub is_foreign: bool,

@@ -30,7 +30,7 @@
 //! 2. The leader confirms that it still leads, by asking the voters (`read_index.rs`) or from a
 //!    recent confirmation, its *lease* (`lease.rs`).
 //! 3. The node waits until its own state has reached the index, and answers from its own memory
-//!    (`src/node/reads.rs`).
+//!    (`src/node/calls/reads.rs`).
 
 pub mod departed;
 mod eviction;

@@ -3,7 +3,7 @@
 //!
 //! A *bound* value is one that the cluster deletes when its owner's session ends, and that the
 //! owner restores in its next session. One that a failed removal names is *withdrawn*: no new
-//! session restores it, and `node/removals.rs` removes it from a session that has lasted.
+//! session restores it, and `node/calls/removals.rs` removes it from a session that has lasted.
 //! Invariants: a bind that was submitted after a removal and has taken effect ends that removal's
 //! claim on its value. No part of a transaction is carried out alone. The records take at most
 //! [`BYTES_MAX`].

@@ -1,7 +1,7 @@
 //! Client-side caching: tracks the keys that local clients have read, and queues invalidations.
 //!
 //! Every node applies every write, so it serves its own clients and sends nothing to other nodes.
-//! `node/cache.rs` notices a lost leader, and `server/resp/tracking.rs` writes the messages.
+//! `node/redis_clients/cache.rs` notices a lost leader, and `server/resp/tracking.rs` writes the messages.
 //! Invariants: a key leaves the table only with an invalidation; a full table invalidates keys
 //! early, and a full inbox invalidates the client's whole cache.
 //!

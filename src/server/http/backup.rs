@@ -12,7 +12,7 @@ use axum::routing::get;
 
 use super::caller::Caller;
 use crate::node::Node;
-use crate::node::operator::{self, Request};
+use crate::node::monitoring::operator::{self, Request};
 
 pub(super) fn router(node: Node) -> Router {
     Router::new().route("/backup", get(backup)).with_state(node)

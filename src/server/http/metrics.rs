@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use quorate_cluster::StoreStatus;
 
-use crate::node::meter::CLASSES;
+use crate::node::monitoring::meter::CLASSES;
+use crate::node::monitoring::system;
 use crate::node::status::{
     MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
 };
-use crate::node::system;
 
 pub(super) fn render(status: &Status) -> String {
     let mut out = String::with_capacity(2_048);

@@ -19,7 +19,7 @@ use axum::routing::post;
 use quorate_cluster::{RecoveryMode, RecoveryReport, Refusal};
 
 use super::caller::Caller;
-use crate::node::operator;
+use crate::node::monitoring::operator;
 
 type RecoverFuture = Pin<Box<dyn Future<Output = Result<RecoveryReport, Refusal>> + Send>>;
 

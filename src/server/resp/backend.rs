@@ -20,8 +20,8 @@ use tokio::sync::mpsc;
 
 use super::accounts::Accounts;
 use super::discovery::Discovery;
-use crate::node::bind::Patterns;
-use crate::node::dumps::Dumps;
+use crate::node::calls::bind::Patterns;
+use crate::node::redis_clients::dumps::Dumps;
 use crate::node::status::State;
 use crate::node::{self, ClientQueryHandler, Node};
 
@@ -298,11 +298,11 @@ impl Backend for Node {
         command: &'a FunctionCommand,
         reply: &'a mut Reply,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(node::functions::acknowledge_function(self, command, reply))
+        Box::pin(node::redis_clients::functions::acknowledge_function(self, command, reply))
     }
 
     fn idle_times<'a>(&'a self, keys: &'a [(u8, Bytes)]) -> BoxFuture<'a, Vec<Option<i64>>> {
-        Box::pin(node::idle_time::idle_times(self, keys))
+        Box::pin(node::redis_clients::idle_time::idle_times(self, keys))
     }
 
     fn kill_script(&self) -> BoxFuture<'_, bool> {

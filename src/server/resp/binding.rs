@@ -8,7 +8,7 @@ use quorate_cluster::{BOUND_MAX, Client};
 use quorate_data::command::entry::Binding;
 use quorate_data::command::{Command, Error, Operation, ScriptCommand};
 
-use crate::node::bind::{BindTo, Patterns};
+use crate::node::calls::bind::{BindTo, Patterns};
 
 #[derive(Debug)]
 pub(super) struct Binder {

@@ -42,7 +42,7 @@ use super::stats::Stats;
 use super::ticket_queue::{TicketHolder, TicketQueue};
 use super::unix::{UnixPort, UnixStream};
 use super::wire::Wire;
-use crate::node::bind::Patterns;
+use crate::node::calls::bind::Patterns;
 use crate::node::{ClientQueryHandler, Node};
 use crate::server::migration::Bridge;
 

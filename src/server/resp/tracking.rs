@@ -26,7 +26,7 @@ use super::registry::Registry;
 /// that the connection is closed, which also makes the client drop its cache.
 ///
 /// A node that has no leader or falls behind misses changes, so it orders such a flush every 1.5 s
-/// (`node/cache.rs`). Together, the two times keep a cached value at most 2 s out of date.
+/// (`node/redis_clients/cache.rs`). Together, the two times keep a cached value at most 2 s out of date.
 const LEADER_LOSS_GRACE: Duration = Duration::from_millis(500);
 
 /// Selects the keys for which a client receives invalidations.

@@ -19,7 +19,7 @@
 // Suppose that a player asks process A, and the room is in process B.
 //
 // - For a join, A searches its own copy and calls the room. That is one round trip. The join and its leave need no log
-//   entry, or two while something reads `clients` (see `src/node/deferred` of the workspace).
+//   entry, or two while something reads `clients` (see `src/node/game_rooms/deferred` of the workspace).
 // - For a creation, A takes the lock and searches. It calls B, which lists the room and releases the lock. A then calls
 //   the room. That is four round trips, or two if B is A, and three log entries including the leave.
 //
@@ -30,7 +30,7 @@
 // creates a room, or tells a player that there is no room. Searches with `sortBy` are linearizable too, and so are the
 // game's own calls of `matchMaker.query` and `findOneRoomAvailable`.
 //
-// The lock is Colyseus' own counter in the hash `ch:<room name>`, and `src/node/matchmaking.rs` of the workspace takes
+// The lock is Colyseus' own counter in the hash `ch:<room name>`, and `src/node/game_rooms/matchmaking.rs` of the workspace takes
 // it. It only avoids needless rooms. As in Colyseus it expires after a second, so a holder that dies delays the players
 // of its filter by that much. `room-queue.cjs` lets joins share a search, and `new-rooms.cjs` releases the lock.
 //

@@ -24,8 +24,8 @@ use super::{Conditions, Driver, Error, ROOMS_KEY, Row, Sort};
 use crate::api::presence::async_impl::async_impl;
 use crate::api::presence::budget::RetryBudget;
 use crate::api::presence::{self, Config};
+use crate::node::game_rooms::rooms::RoomTable;
 use crate::node::listings::{Search, Table};
-use crate::node::rooms::RoomTable;
 use crate::node::{self, Node};
 
 /// Attempts per change when other processes modify the same room.

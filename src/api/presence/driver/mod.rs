@@ -40,9 +40,9 @@ pub use self::local::LocalDriver;
 pub use self::redis::RedisDriver;
 #[doc(hidden)]
 pub use self::seats::Found;
-pub use crate::node::listings::{Conditions, Order, ROOMS_KEY, Row, Sort};
 #[doc(hidden)]
-pub use crate::node::matchmaking::{Accuracy, CreationLock};
+pub use crate::node::game_rooms::matchmaking::{Accuracy, CreationLock};
+pub use crate::node::listings::{Conditions, Order, ROOMS_KEY, Row, Sort};
 
 /// The room listings of all processes, modelled on the matchmaker driver of Colyseus 0.18.
 ///

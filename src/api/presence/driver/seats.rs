@@ -1,6 +1,6 @@
 //! The calls with which the Node.js package finds a room for a player, or creates one.
 //!
-//! `node/matchmaking.rs` explains the search and the lock.
+//! `node/game_rooms/matchmaking.rs` explains the search and the lock.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::cluster::{ClusterDriver, Retry};
 use super::{Conditions, Error, ROOMS_KEY, Row, Sort};
+use crate::node::game_rooms::matchmaking::{Accuracy, CreationLock, MatchRoom};
 use crate::node::listings::Search;
-use crate::node::matchmaking::{Accuracy, CreationLock, MatchRoom};
 
 /// The result of [`ClusterDriver::seek`].
 #[derive(Debug)]

@@ -20,7 +20,7 @@ use super::budget::RetryBudget;
 use super::driver::{ClusterDriver, Driver, Row};
 use super::request::ParsedRequest;
 use super::{Asked, ClusterPresence, Config, Error, LocalPresence, Presence, Queue, Subscription};
-use crate::node::bind::{Bind, BindTo};
+use crate::node::calls::bind::{Bind, BindTo};
 use crate::node::{self, Node, Parts};
 
 async fn in_time<T>(work: impl Future<Output = T>) -> T {

@@ -20,7 +20,7 @@
 //! | three, of which one is dead | one | The third votes alone, once the dead one is due for replacement. |
 //! | any | all | The drains change nothing, and nodes that have given up their votes get them back. |
 //!
-//! A draining leader hands its leadership to a voter that stays. `node/drain.rs` gossips which
+//! A draining leader hands its leadership to a voter that stays. `node/lifetime/drain.rs` gossips which
 //! nodes drain, so that every later leader knows. It also gossips which of them keep their votes,
 //! so that their `drain()` can return. A node of release 0.7 or earlier does not read that list and
 //! would wait for ever, so it loses its vote whenever another node stays.

@@ -1,6 +1,6 @@
 //! Parses a users file, which has the format of Redis' `aclfile`.
 //!
-//! `node/users.rs` reads it from disk. Errors give the line number but never quote a rule, because
+//! `node/redis_clients/users.rs` reads it from disk. Errors give the line number but never quote a rule, because
 //! a mistyped rule may contain a password.
 
 use bytes::Bytes;

@@ -12,7 +12,7 @@
 //! | Applying and formatting rules | `user.rs` |
 //! | Authorizing a request | `check.rs`, `categories.rs` |
 //! | The users in the replicated state | `src/data/keyspace/users.rs` |
-//! | A node that may have missed a change | `src/node/users.rs` |
+//! | A node that may have missed a change | `src/node/redis_clients/users.rs` |
 //! | What a change does to open connections | `src/server/resp/login.rs` |
 
 mod categories;

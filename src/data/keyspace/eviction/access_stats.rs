@@ -1,6 +1,6 @@
 //! When and how often each key was used, for the LRU and LFU policies and for OBJECT.
 //!
-//! Every node sees the writes. A node collects its own reads, and `node/cache.rs` logs them in
+//! Every node sees the writes. A node collects its own reads, and `node/redis_clients/cache.rs` logs them in
 //! batches, so the next leader knows them too. Invariants: the table is not replicated or
 //! snapshotted, and no logged reply depends on it; it contains only existing keys.
 //!

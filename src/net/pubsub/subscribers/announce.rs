@@ -1,7 +1,7 @@
 //! Delivers messages and loss reports without sending them to peers.
 //!
 //! Those that come from log entries also reach this node's light nodes. Every replica applies the
-//! entry and delivers its messages itself (`node/notify.rs`).
+//! entry and delivers its messages itself (`node/redis_clients/notify.rs`).
 //!
 //! A direct message, which travels on a peer stream, could overtake an earlier one that travels in
 //! the log. So before its next direct message to a peer, a node sends a `Behind` frame with the

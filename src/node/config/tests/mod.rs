@@ -1,7 +1,7 @@
 //! Tests of configuration parsing and its error messages.
 
 use super::Config;
-use crate::node::bind::{Bind, BindTo};
+use crate::node::calls::bind::{Bind, BindTo};
 
 fn error_of(text: &str) -> String {
     Config::from_toml(text).map(|_| ()).unwrap_err().to_string()

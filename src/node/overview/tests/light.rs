@@ -8,7 +8,7 @@ use quorate_cluster::CopyMode;
 use serde_json::json;
 
 use super::*;
-use crate::node::operator::{self, Request};
+use crate::node::monitoring::operator::{self, Request};
 use crate::node::overview::process::ProcessState;
 use crate::node::overview::{Call, call_replica, process};
 use crate::node::tests::parts;

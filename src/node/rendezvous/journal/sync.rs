@@ -14,7 +14,7 @@ use quorate_cluster::Record;
 use tokio::time::{Instant, sleep_until};
 
 use super::Journal;
-use crate::node::life_watch::LifeWatch;
+use crate::node::lifetime::life_watch::LifeWatch;
 use crate::node::rendezvous::cluster_dir::{ClusterDir, sync_folder};
 use crate::node::rendezvous::journal_files::{JournalName, JournalWriter, Synced};
 use crate::node::rendezvous::journal_mark::Mark;

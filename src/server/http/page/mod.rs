@@ -34,8 +34,9 @@ use serde::Serialize;
 use self::admission::{Admission, admit};
 use super::Config;
 use crate::node::config::Password;
+use crate::node::monitoring::meter;
 use crate::node::overview::{self, Call, Entry, NodeAnswer, Process, Profile};
-use crate::node::{Node, Status, meter};
+use crate::node::{Node, Status};
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";

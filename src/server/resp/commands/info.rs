@@ -16,7 +16,7 @@ use super::super::slots::SlotShare;
 use super::super::stats::RateCounter;
 use super::cluster::mode;
 use super::{PortCommand, is};
-use crate::node::system::{self, Memory};
+use crate::node::monitoring::system::{self, Memory};
 
 pub(super) const ROWS: &[PortCommand] = &[PortCommand::now("info", 0, info)];
 

@@ -1,6 +1,6 @@
 //! SAVE, BGSAVE and LASTSAVE, and REPLCONF and SYNC as `redis-cli --rdb` sends them.
 //!
-//! `node/dumps.rs` writes the file. Invariants: the file includes every write acknowledged before
+//! `node/redis_clients/dumps.rs` writes the file. Invariants: the file includes every write acknowledged before
 //! the command; only a few chunks are in memory at once; other clients never wait for it.
 //!
 //! # Differences from Redis
@@ -36,7 +36,8 @@ use super::super::connection::Connection;
 use super::super::driver::{CloseReason, Driver};
 use super::super::server::Shared;
 use super::{PortCommand, UNQUEUED, is};
-use crate::node::{self, dumps::Permit};
+use crate::node::redis_clients::dumps::Permit;
+use crate::node::{self};
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::later("save", UNQUEUED, |connection, _| Box::pin(save(connection))),

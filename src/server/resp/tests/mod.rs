@@ -51,7 +51,7 @@ use tokio::time::timeout;
 use super::accounts::Accounts;
 use super::backend::{Backend, NodeInfo};
 use super::{Config, Server};
-use crate::node::bind::{Bind, BindTo, Patterns};
+use crate::node::calls::bind::{Bind, BindTo, Patterns};
 use crate::node::{self, Interrupt};
 
 /// Generous, to allow for a loaded machine.
@@ -76,7 +76,7 @@ struct FakeNode {
     /// The binding of each executed operation, in order.
     bindings: Mutex<Vec<Binding>>,
     discovery: discovery::FakeFleet,
-    dumps: Mutex<Arc<node::dumps::Dumps>>,
+    dumps: Mutex<Arc<node::redis_clients::dumps::Dumps>>,
 }
 
 impl FakeNode {
@@ -93,7 +93,7 @@ impl FakeNode {
             flags: Mutex::default(),
             bindings: Mutex::default(),
             discovery: discovery::FakeFleet::default(),
-            dumps: Mutex::new(node::dumps::Dumps::new(None, Clock::system())),
+            dumps: Mutex::new(node::redis_clients::dumps::Dumps::new(None, Clock::system())),
             keyspace: Mutex::new(Keyspace::new(Limits::default())),
             changed: Notify::new(),
             pubsub,
@@ -232,7 +232,7 @@ impl Backend for FakeNode {
         self.keyspace.lock().revision()
     }
 
-    fn dumps(&self) -> Arc<node::dumps::Dumps> {
+    fn dumps(&self) -> Arc<node::redis_clients::dumps::Dumps> {
         Arc::clone(&self.dumps.lock())
     }
 

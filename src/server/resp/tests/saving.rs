@@ -3,7 +3,7 @@
 use quorate_data::rdb::FileReader;
 
 use super::*;
-use crate::node::dumps::Dumps;
+use crate::node::redis_clients::dumps::Dumps;
 
 const BUSY: &str = "-ERR Background save already in progress";
 
