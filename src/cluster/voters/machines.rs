@@ -26,7 +26,7 @@ use super::shared::Voters;
 #[derive(Debug, Default)]
 pub(super) struct Machines {
     by_node: OrdMap<NodeId, String>,
-    /// For the nodes that report none, such as those of an earlier release.
+    /// For the nodes that report none.
     by_host: OrdMap<String, String>,
 }
 

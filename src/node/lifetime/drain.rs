@@ -25,15 +25,15 @@ const DRAIN_FACT: &str = "drains";
 /// The value of [`DRAIN_FACT`]. With any other, a leader of 0.8.0 would never let this node keep
 /// its vote.
 const MAY_KEEP_VOTE: &str = "may-keep";
-/// Gossip fact that says whether a node may vote. Leaders on 0.3.0 ignore [`DRAIN_FACT`], so a
-/// draining node also sets this to false while another node can take its vote.
+/// Gossip fact that says whether a node may vote.
 const VOTE_FACT: &str = "vote";
 /// Gossip fact in which a leader lists the draining nodes that keep their votes.
 const KEPT_FACT: &str = "kept-votes";
 /// How long a drain waits for a leader, without which no vote can move.
 const LEADER_TIMEOUT: Duration = timeouts::SILENCE_TIMEOUT.saturating_mul(2);
 
-/// Returns `true` if the member is draining. It may then vote regardless of [`VOTE_FACT`].
+/// Returns `true` if the member is draining. It may then vote regardless of [`VOTE_FACT`],
+/// which a draining node of 0.8.0 sets to false.
 pub(in crate::node) fn is_draining(facts: &Facts) -> bool {
     facts.others.contains_key(DRAIN_FACT)
 }
@@ -132,7 +132,6 @@ impl Drain {
     /// consensus, until the node leaves.
     pub(in crate::node) async fn run(self: Arc<Self>) {
         let mut views = self.membership.changes();
-        let mut sessions = self.consensus.replicas();
         let mut requests = self.is_requested.subscribe();
         let mut decisions = self.consensus.kept_drainers();
         let mut gossiped = Gossiped::default();
@@ -143,16 +142,12 @@ impl Drain {
             let drains = *requests.borrow_and_update() && self.may_vote;
             let kept: Vec<_> =
                 decisions.borrow_and_update().iter().map(NodeId::to_string).collect();
-            let withholds_vote = drains && self.has_staying_peer();
-            gossiped
-                .update(&self.membership, Gossiped { drains, withholds_vote, kept: kept.join(",") })
-                .await;
+            gossiped.update(&self.membership, Gossiped { drains, kept: kept.join(",") }).await;
             // `self` keeps the senders of the requests and of the decisions alive.
             tokio::select! {
                 biased;
                 () = self.life.ends() => return,
                 changed = views.changed() => if changed.is_err() { return },
-                changed = sessions.changed(), if drains => if changed.is_err() { return },
                 _ = requests.changed() => {}
                 _ = decisions.changed() => {}
             }
@@ -164,19 +159,14 @@ impl Drain {
 #[derive(Default)]
 struct Gossiped {
     drains: bool,
-    withholds_vote: bool,
     kept: String,
 }
 
 impl Gossiped {
-    /// Gossips what differs in `next`. [`VOTE_FACT`] is false only while [`DRAIN_FACT`] is set,
-    /// because a leader would otherwise take the vote away.
+    /// Gossips what differs in `next`.
     async fn update(&mut self, membership: &Membership, next: Self) {
         if next.drains && !self.drains {
             membership.put(DRAIN_FACT, MAY_KEEP_VOTE).await;
-        }
-        if next.withholds_vote != self.withholds_vote {
-            membership.put(VOTE_FACT, &(!next.withholds_vote).to_string()).await;
         }
         if self.drains && !next.drains {
             membership.remove(DRAIN_FACT).await;

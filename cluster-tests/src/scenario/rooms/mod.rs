@@ -140,10 +140,7 @@ async fn play(args: &RoomsArgs, node: &Node, folder: &Path, hosts: &mut Vec<Proc
         ensure(status.success(), || format!("a host has ended with {status}"))?;
         leaves.push(start.elapsed());
         hosts.remove(0);
-        // In a rollback to 0.5.0, the remaining newer hosts get the rooms first.
-        if args.new_hosts.is_none() || number + 1 == args.hosts {
-            check_shares("in the deploy", &rooms, args.rooms, hosts.len()).await?;
-        }
+        check_shares("in the deploy", &rooms, args.rooms, hosts.len()).await?;
     }
     figures::spread("until a host has handed over its rooms and left", leaves);
 

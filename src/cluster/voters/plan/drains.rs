@@ -22,8 +22,7 @@
 //!
 //! A draining leader hands its leadership to a voter that stays. `node/lifetime/drain.rs` gossips which
 //! nodes drain, so that every later leader knows. It also gossips which of them keep their votes,
-//! so that their `drain()` can return. A node of release 0.7 or earlier does not read that list and
-//! would wait for ever, so it loses its vote whenever another node stays.
+//! so that their `drain()` can return.
 
 use std::borrow::Cow;
 use std::time::Duration;
