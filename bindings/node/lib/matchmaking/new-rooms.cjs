@@ -63,23 +63,24 @@ class NewRooms {
   async list(row, write, writeAndUnlock) {
     const roomId = String(row.roomId);
     if (this.#rooms.has(roomId)) return write();
-    const order = [...this.orders].find(({ fits }) => fits(row));
+    // Rooms are finished in any order, and a listing does not name its join. So an order stays until its own room is done.
+    const served = [...this.orders].filter(({ isListed, fits }) => !isListed && fits(row));
+    const isOrdered = served.length > 0 || this.orders.values().some(({ fits }) => fits(row));
+    for (const order of served) order.isListed = true;
+    const holder = served.find(({ lock }) => lock);
     /** @type {NewRoom} */
-    const room = { calls: new Gate(), searches: new Gate(), isOrdered: order !== undefined };
+    const room = { calls: new Gate(), searches: new Gate(), isOrdered };
     this.#rooms.set(roomId, room);
     try {
-      if (!order) return await write();
-      this.orders.delete(order);
-      order.isListed = true;
-      if (!order.lock) return await write();
-      const [result, isLockFree] = await writeAndUnlock(order.lock);
-      order.isLockFree = isLockFree;
+      if (!holder?.lock) return await write();
+      const [result, isLockFree] = await writeAndUnlock(holder.lock);
+      holder.isLockFree = isLockFree;
       return result;
     } finally {
       // Colyseus finishes the room in the promise callbacks that follow.
       setImmediate(() => room.calls.open());
       const end = () => this.#rooms.get(roomId) === room && this.noteFirstSeat(roomId);
-      room.timer = setTimeout(end, order ? JOIN_WAIT_MS : CREATOR_WAIT_MS);
+      room.timer = setTimeout(end, isOrdered ? JOIN_WAIT_MS : CREATOR_WAIT_MS);
     }
   }
 

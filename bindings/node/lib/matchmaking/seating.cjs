@@ -365,7 +365,7 @@ class Seating {
       row = await this.presence.roomCounts.withKnown(counts && withLast(counts, this.matchMaker.processId), create);
       // A process without a link does not say whether the room fits, and its answer may lack some fields.
       const isHere = row.processId === this.matchMaker.processId;
-      return { row, fits: order.isListed ?? (!isHere && row.private !== true && row.locked !== true) };
+      return { row, fits: (order.isListed ?? !isHere) && row.private !== true && row.locked !== true };
     } finally {
       this.newRooms.orders.delete(order);
       this.#unplaced.delete(order);
@@ -478,8 +478,9 @@ class Seating {
   /** @param {Order} order @param {Join} join @returns {import("./calls.cjs").Step} */
   #creationStep(order, { conditions }) {
     this.#unplaced.delete(order);
-    // A room that this process has listed meanwhile may have released the lock.
-    const lock = this.newRooms.orders.delete(order) ? order.lock : undefined;
+    this.newRooms.orders.delete(order);
+    // A room that this process has listed meanwhile has released the lock.
+    const lock = order.isListed ? undefined : order.lock;
     return {
       request: { conditions, lock },
       needsLink: false,
