@@ -301,6 +301,9 @@ async fn receive_hello(
     let mut stream = HelloStream::new(halves, address);
     let hello = stream.receive("hello").await?;
     let caps = shared.capabilities.borrow().clone();
+    if hello::is_old_hello(&hello) {
+        shared.warnings.note_old_peer(address);
+    }
     let (remote, version) = hello::validate(&shared.identity, &hello).map_err(refused)?;
     if remote.id == shared.identity.node {
         connection.close(close::SELF_DIAL, b"both ends are the same node");

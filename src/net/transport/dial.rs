@@ -332,6 +332,9 @@ async fn exchange_hello(
     stream.send(shared, hello::hello(&shared.identity, &sent, shared.advertised, expected)).await?;
     let reply = stream.receive("hello answer").await?;
     let refused = |reason| Error::Refused { address, reason };
+    if hello::is_old_welcome(&reply) {
+        shared.warnings.note_old_peer(address);
+    }
     let (remote, caps) = hello::parse_welcome(&reply, expected).map_err(refused)?;
     // Read the capabilities again: they may have changed during the exchange.
     let current = shared.capabilities.borrow().clone();

@@ -73,6 +73,16 @@ fn common_version(theirs: (u16, u16), ours: (u16, u16)) -> Option<u16> {
     (newest >= theirs.0.max(ours.0)).then_some(newest)
 }
 
+/// Returns `true` if a hello comes from a release that is too old for a link.
+pub(super) fn is_old_hello(hello: &[u8]) -> bool {
+    matches!(*hello, [_, _, high, low, ..] if u16::from_be_bytes([high, low]) < VERSIONS.0)
+}
+
+/// The same for the reply to a hello.
+pub(super) fn is_old_welcome(reply: &[u8]) -> bool {
+    codec::decode_prefix::<Welcome>(reply).is_ok_and(|(welcome, _)| welcome.version < VERSIONS.0)
+}
+
 /// Validates a peer's hello and returns the peer and the negotiated version. The error is a refusal
 /// reason worded to make sense on both sides.
 pub(super) fn validate(local: &Identity, hello: &[u8]) -> Result<(Remote, u16), String> {
@@ -81,7 +91,7 @@ pub(super) fn validate(local: &Identity, hello: &[u8]) -> Result<(Remote, u16), 
     };
     let [a, b, c, d] = *versions;
     let theirs = (u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]));
-    if theirs.1 < VERSIONS.0 {
+    if is_old_hello(hello) {
         return Err(format!("the dialling node {UPGRADE_ADVICE}"));
     }
     let Some(version) = common_version(theirs, VERSIONS) else {
@@ -201,6 +211,7 @@ mod tests {
             let version = common_version(offered, (2, newest)).expect("the old node replies");
             let name = old.name.clone();
             let reply = Welcome { version, node: old.node, name, advertise: address() };
+            assert!(is_old_welcome(&codec::encode(&reply)));
             let reason = parse_welcome(&codec::encode(&reply), None).unwrap_err();
             assert!(reason.starts_with("node n2 "), "{reason}");
             assert!(reason.contains("upgrade all nodes to 0.8.0 first"), "{reason}");

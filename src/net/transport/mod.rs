@@ -357,6 +357,13 @@ impl Transport {
         self.0.0.warnings.refusal()
     }
 
+    /// Returns the address of a node that has this cluster's credentials, and was lately refused
+    /// because its release is too old.
+    #[must_use]
+    pub fn old_peer(&self) -> Option<SocketAddr> {
+        self.0.0.warnings.old_peer()
+    }
+
     /// Reloads the certificate files, if the credentials use any. Only new links are affected.
     /// Changed files are also reloaded automatically within about 10 s.
     ///

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// Minimum interval between warnings of one kind about one address.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a node of an old release counts as running. Either side dials again within 5 s.
+const OLD_PEER_TIME: Duration = Duration::from_secs(15);
 /// Maximum number of tracked pairs of address and kind.
 const ENTRIES_MAX: usize = 1_024;
 
@@ -31,6 +33,7 @@ pub(super) enum Kind {
 pub(super) struct WarningLimiter {
     last_logged: Mutex<OrdMap<(SocketAddr, Kind), Instant>>,
     refusal: Mutex<Option<(Instant, String)>>,
+    old_peer: Mutex<Option<(Instant, SocketAddr)>>,
 }
 
 /// Returns the rate-limit key. Source ports are ignored, because a dialler can vary them freely.
@@ -55,6 +58,14 @@ impl WarningLimiter {
                 Kind::Malformed => tracing::warn!(%address, "dropped a link: {reason}"),
             }
         }
+    }
+
+    pub(super) fn note_old_peer(&self, address: SocketAddr) {
+        *self.old_peer.lock() = Some((Instant::now(), address));
+    }
+
+    pub(super) fn old_peer(&self) -> Option<SocketAddr> {
+        self.old_peer.lock().filter(|(at, _)| at.elapsed() < OLD_PEER_TIME).map(|(_, it)| it)
     }
 
     pub(super) fn refusal(&self) -> Option<String> {

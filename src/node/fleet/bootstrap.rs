@@ -362,7 +362,7 @@ impl JoinLoop<'_> {
         // This node's store may have an old copy of the fleet that runs there.
         let has_other_fleet = !self.has_joined
             && table.seeds().any(|(.., outcome)| matches!(outcome, DialOutcome::OtherStore(_)));
-        let may_resume = may_resume && !has_other_fleet;
+        let may_resume = may_resume && !has_other_fleet && fleet.transport.old_peer().is_none();
         consensus.set_surroundings(DiscoveryState {
             is_settled: may_resume
                 && self.backup.is_none()
@@ -393,6 +393,13 @@ impl JoinLoop<'_> {
         let table = self.fleet.contacts.lock();
         if fleet.consensus.formation_of_copy().is_some() {
             return (None, self.try_establish(&table, others));
+        }
+        // No link to such a node can show whether it serves a cluster.
+        if let Some(address) = fleet.transport.old_peer() {
+            let text = format!(
+                "the node at {address} runs a release before quorate 0.8.0, so this one begins no cluster beside it; upgrade all nodes to 0.8.0 first"
+            );
+            return (None, Some(text));
         }
         if let Some(text) = self.seed_wait(&table) {
             // Until then, the seeds are not settled in any case.

@@ -118,8 +118,9 @@ impl Matchmaker {
     }
 
     async fn give_out_places(&mut self) -> Result<()> {
-        let open: Vec<(String, usize)> = self.node.db().hgetall(&self.key).await?;
-        let open = open.into_iter().collect();
+        let open: Vec<(String, String)> = self.node.db().hgetall(&self.key).await?;
+        // The stored rows of release 0.6.0 have no number.
+        let open = open.into_iter().map(|(id, taken)| (id, taken.parse().unwrap_or(0))).collect();
         let mut new_id = || {
             self.serial += 1;
             format!("{:x}{:08x}", self.serial, self.rng.random::<u32>())
