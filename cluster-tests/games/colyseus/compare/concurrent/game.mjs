@@ -34,6 +34,7 @@ function roomClassOf(game) {
       if (options.isLoading) await game.loaded.promise;
       if (options.fails) throw new Error("the database has timed out");
       this.describe(Object.fromEntries(range(game.metadataKeys).map((at) => [`key${at}`, at])));
+      this.createdAt = performance.now();
       game.rooms.push(this);
     }
 
@@ -48,6 +49,7 @@ function roomClassOf(game) {
     }
 
     async _reserveSeat(sessionId, options, ...rest) {
+      this.emptyMs ??= performance.now() - this.createdAt;
       const isReserved = await super._reserveSeat(sessionId, options, ...rest);
       if (isReserved) this.seated.push(options.player);
       return isReserved;
@@ -121,7 +123,13 @@ await serve(server, {
   report(name) {
     const { rooms = [], calls = [], checks = 0 } = games.get(name) ?? {};
     const open = rooms.filter((room) => matchMaker.getLocalRoomById(room.roomId) === room);
-    const describe = ({ roomId, options, seated, maxClients }) => ({ roomId, options, seated, maxClients });
+    const describe = ({ roomId, options, seated, maxClients, emptyMs }) => ({
+      roomId,
+      options,
+      seated,
+      maxClients,
+      emptyMs,
+    });
     return { rooms: open.map(describe), calls, checks };
   },
   block: (ms) => void block(ms),

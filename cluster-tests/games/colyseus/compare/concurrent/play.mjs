@@ -7,6 +7,8 @@ import { drawGame } from "./draw.mjs";
 
 /** How often the rooms may be asked for a free seat, for each player. Quadratic work exceeds this in a crowd. */
 const CHECKS_PER_PLAYER = 20;
+/** A new room waits for its creator for 500 ms, whose process may have died. A timer can fire a little early. */
+const CREATOR_WAIT_MS = 490;
 
 export class Play {
   /** Each has its `options`, and later its `roomId` or an `error`. */
@@ -108,7 +110,7 @@ export class Play {
     return rooms;
   }
 
-  #checkRoom({ roomId, options, seated, maxClients }) {
+  #checkRoom({ roomId, options, seated, maxClients, emptyMs }) {
     const creator = this.players.find((player) => isDeepStrictEqual(player.options, options));
     const isOpened = this.#opened.some((own) => isDeepStrictEqual(own, options));
     const players = this.players.filter((player) => player.roomId === roomId);
@@ -117,8 +119,8 @@ export class Play {
     this.expect((creator || isOpened) && fits, "each room has its creator's options", example);
     this.expect(players.length <= maxClients, "no room is overfilled", `${players.length} players in ${roomId}`);
     if (!this.isCalm) return;
-    const isCreatorSeated = !creator || creator.roomId === roomId;
-    this.expectBeyondRedis(isCreatorSeated, "the creator of a room is in it", example);
+    const isCreatorSeated = !creator || creator.roomId === roomId || emptyMs >= CREATOR_WAIT_MS;
+    this.expectBeyondRedis(isCreatorSeated, "a new room waits for its creator", example);
     const unused = seated.length - players.length;
     this.expect(unused <= 0, "no seat is held for nobody", `${unused} of ${seated.length} in ${roomId}`);
   }
