@@ -13,10 +13,11 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use super::program::embedded;
 use super::start::{Discovery, Preference, read_config_file};
 use super::{Error, ErrorKind, Result, TickHandle};
+use crate::node::config::Tls;
 use crate::node::config::Url;
 use crate::node::rendezvous::{self, Project};
 use crate::node::{Config, DeploySetup, Node};
-use crate::server::{Ports, Tls};
+use crate::server::Ports;
 
 /// Configures and starts a [`Node`]. Invalid options are reported by [`Builder::start`].
 ///

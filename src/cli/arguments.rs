@@ -69,7 +69,7 @@ pub(crate) enum Command {
     /// Run a whole cluster in one process, to try quorate
     Dev(Dev),
     #[command(flatten)]
-    Admin(quorate::internal::admin::Command),
+    Admin(Box<quorate::internal::admin::Command>),
     /// Migrate from a running Redis to the cluster, or back, without downtime.
     ///
     /// With a Redis URL, this runs a node with a bridge, which copies keys and functions from Redis

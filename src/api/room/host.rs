@@ -296,7 +296,6 @@ impl Host {
         loop {
             wire.push(&Answer::Ok(self.load()));
             match wire.receive().await {
-                Some(Request::Offer { save, .. }) => self.check(id, Some(save), false).await?,
                 Some(Request::Propose { save, needs_all_fields, .. }) => {
                     self.check(id, save, needs_all_fields).await?;
                 }
@@ -305,7 +304,10 @@ impl Host {
                     return Box::pin(Runner::take(shared, id, clock, Arc::clone(inbox), arrival))
                         .await;
                 }
-                Some(Request::Attach(_) | Request::Join(..) | Request::Vacate(_)) | None => {
+                Some(
+                    Request::Join(..) | Request::Vacate(_) | Request::Unused0 | Request::Unused1,
+                )
+                | None => {
                     return Err(Error::new(ErrorKind::Refused, "the offer was withdrawn"));
                 }
             }

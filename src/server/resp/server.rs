@@ -442,7 +442,7 @@ fn admit(
 }
 
 fn admit_unix(stream: UnixStream, shared: &Arc<Shared>, connections: &mut JoinSet<()>) {
-    let path = shared.access.unix_socket.clone().unwrap_or_default();
+    let path = shared.config.unix_socket.clone().unwrap_or_default();
     let address = Address::Unix(path.to_string_lossy().into());
     if let Some((client, registration)) = register(shared, address.clone(), address) {
         connections.spawn(serve_client(
