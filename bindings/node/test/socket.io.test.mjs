@@ -31,7 +31,7 @@ test("values travel as JSON does, with their binary data", () => {
   assert.deepEqual(Object.entries(decode(encode(hostile))), [["__proto__", [bytes]]]);
 });
 
-test("a broadcast keeps dates and odd numbers, and an older server reads its JSON", () => {
+test("a broadcast keeps dates and odd numbers beside their usual JSON", () => {
   const kept = [new Date(5), { deep: [NaN, -Infinity] }, Buffer.from([1])];
   const wrapped = kept.map((value) => ({ toJSON: () => value }));
   for (const packet of [kept, wrapped]) {

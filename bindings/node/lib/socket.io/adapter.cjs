@@ -525,10 +525,8 @@ class QuorateAdapter extends ClusterAdapter {
     if (!fleet.closed && !(await fleet.whenStarted()))
       throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
     /** @type {Array<{ rooms: Iterable<string> }>} */
-    let answers = [{ rooms: [...(this.successorFor() ?? this).rooms.keys()] }];
-    if (fleet.hasOlder(true) || fleet.hasOlder(false))
-      answers = await this.fetchSockets({ rooms: new Set(), flags: {} });
-    else await this.ask("rooms", {}, ({ data }) => answers.push(data) > 0);
+    const answers = [{ rooms: [...(this.successorFor() ?? this).rooms.keys()] }];
+    await this.ask("rooms", {}, ({ data }) => answers.push(data) > 0);
     return new Set(answers.flatMap(({ rooms }) => [...rooms]));
   }
 

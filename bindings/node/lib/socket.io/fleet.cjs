@@ -17,7 +17,7 @@ const { ServerReport } = require("../hosting/server-report.cjs");
 const { keepWhileReachable, noteClosing, prepareExit } = require("./closed-servers.cjs");
 const { StalledServers } = require("./stalled-servers.cjs");
 const { PASSING, backOff } = require("./messaging/backoff.cjs");
-const { CatchUp, REVISION } = require("./messaging/catch-up.cjs");
+const { CatchUp } = require("./messaging/catch-up.cjs");
 const { Channels, Kind, newUid } = require("./messaging/channels.cjs");
 const { Emitters } = require("./redis-emitter/emitters.cjs");
 const { Log, audienceOf } = require("./recovery/log.cjs");
@@ -45,13 +45,14 @@ const SEND_MAX_MS = 30_000;
 const POLL_MS = 5;
 /** The minimum interval between two prints of the same warning. */
 const WARNING_MS = 10_000;
+/** Only quorate 0.8.0 reads this. It takes a server without it for one that can neither catch up nor drop duplicates. */
+const REVISION = 2;
 
 /** @typedef {{ key: string, online: boolean, requestTimeoutMs: number, recoveryBytesMax: number }} Settings */
 /**
- * A row of the server table. `since` is the log index at which the server started. Servers of quorate 0.3 write neither
- * `revision` nor `node`, and those up to 0.5 no `sign`.
+ * A row of the server table. `since` is the log index at which the server started.
  *
- * @typedef {{ hasLog: boolean, online: boolean, revision?: number, since?: number, node?: string, sign?: import("../client/life-sign.cjs").Sign }} Peer
+ * @typedef {{ hasLog: boolean, online: boolean, revision: number, since?: number, node?: string, sign?: import("../client/life-sign.cjs").Sign }} Peer
  */
 /**
  * A message between servers. A numeric `type` is a Socket.IO `MessageType`, and a string is one of this adapter's own
@@ -221,24 +222,13 @@ class Fleet {
     return this.hasRecovery || this.readers > 0 || !this.isStarted;
   }
 
-  /**
-   * Returns whether any peer runs quorate 0.3 with recovery on (if `hasLog`) or off (otherwise).
-   *
-   * @param {boolean} hasLog
-   */
-  hasOlder(hasLog) {
-    return [...this.peers.values()].some((peer) => !peer.revision && peer.hasLog === hasLog);
-  }
-
   /** @param {Map<string, Peer>} peers */
   setPeers(peers) {
     const before = this.peers;
-    const hadOlder = this.hasOlder(false);
     this.peers = peers;
     this.stalledServers.notePeers();
     this.readers = [...peers.values()].filter(({ hasLog }) => hasLog).length;
     if (this.readers > 0) this.hasNotedUnlogged = false;
-    if (this.log && hadOlder !== this.hasOlder(false)) this.noteUnlogged();
     const gone = [...before.keys()].filter((uid) => !peers.has(uid));
     const lost = gone.filter((uid) => !this.closedPeers.delete(uid));
     if (gone.length > 0) this.requests.gone(gone, lost);
@@ -489,7 +479,7 @@ class Fleet {
       // A reconnecting client names its last packet by an offset, which includes the log index and `this.seq`. This
       // packet does not advance the index, so advance `this.seq`, or it would share the previous packet's offset.
       this.seq += 1;
-      if (!this.hasOlder(false)) this.noteUnlogged();
+      this.noteUnlogged();
     }
     this.deliver(uid, seq, message);
   }

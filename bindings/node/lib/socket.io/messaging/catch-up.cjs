@@ -14,8 +14,6 @@ const LENGTH_MAX = 4 * 1024 * 1024;
 /** Added to the length of each payload, so that the limit also bounds their number. */
 const OVERHEAD = 100;
 const ASK_EVERY_MS = 500;
-/** The first revision of the adapter that answers. */
-const REVISION = 2;
 
 /** @typedef {{ channel: string, text: string, lastSeq: number, at: number }} Sent */
 /**
@@ -57,21 +55,20 @@ class CatchUp {
   }
 
   /**
-   * Begins to catch up with the servers of a node, or with all servers. Returns false if some cannot be asked.
+   * Begins to catch up with the servers of a node, or with all servers. Returns false if there is none to ask.
    *
    * @param {string | null | undefined} node
    * @param {number | null} count
    */
   begin(node, count) {
     const senders = [...this.fleet.peers].filter(([, peer]) => !node || !peer.node || peer.node === node);
-    const able = senders.filter(([, { revision = 0 }]) => revision >= REVISION);
-    for (const [uid] of able) {
+    for (const [uid] of senders) {
       const known = this.#gaps.get(uid);
       const gap = Object.assign(known ?? { held: [], length: 0 }, { id: ++this.#lastId, count: known?.count ?? count });
       this.#gaps.set(uid, gap);
       if (!known) this.#ask(uid, gap);
     }
-    return senders.length > 0 && able.length === senders.length;
+    return senders.length > 0;
   }
 
   /** @param {string} uid @param {Gap} gap */
@@ -153,4 +150,3 @@ class CatchUp {
 }
 
 exports.CatchUp = CatchUp;
-exports.REVISION = REVISION;

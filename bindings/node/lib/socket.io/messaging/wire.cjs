@@ -1,7 +1,7 @@
 // Encodes adapter messages and room names as text.
 //
 // Broadcasts and their acknowledgements keep dates and the numbers that JSON lacks, as they do with the Redis adapter. A
-// message lists these under `exact`, beside their usual JSON, which is all that a server of quorate 0.7 reads.
+// message lists these under `exact`, beside their usual JSON.
 //
 // Invariant: an encoded value is a single line, and a string from a client is never decoded as binary data.
 "use strict";

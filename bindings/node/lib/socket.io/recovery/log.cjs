@@ -355,13 +355,12 @@ class Log {
   }
 
   /**
-   * Returns whether this server has every packet after a position. Never true while a quorate 0.3 server without
-   * recovery runs, because that server does not log its packets.
+   * Returns whether this server has every packet after a position.
    *
    * @param {Position} position
    */
   covers({ index }) {
-    return index >= this.trusted && (index === this.floor || this.entries.has(index)) && !this.fleet.hasOlder(false);
+    return index >= this.trusted && (index === this.floor || this.entries.has(index));
   }
 
   /** @param {number} index */

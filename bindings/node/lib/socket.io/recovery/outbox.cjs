@@ -114,12 +114,8 @@ class Outbox {
       } catch (/** @type {any} */ error) {
         const isTooLarge =
           error.code === "OOM" && failures >= ATTEMPTS_MAX && (batch.length > 1 || batch[0].text.length > LARGE_BYTES);
-        // Readers of quorate 0.3 do not drop duplicates, so a write with an unknown outcome must not be retried for
-        // them.
-        const mayRepeat = error.code !== "UNKNOWN" || !fleet.hasOlder(true);
-        if (isTooLarge || !mayRepeat || !PASSING.has(error.code)) {
-          for (const item of batch)
-            await (batch.length > 1 && mayRepeat ? this.#send([item]) : this.#giveUp(item, error));
+        if (isTooLarge || !PASSING.has(error.code)) {
+          for (const item of batch) await (batch.length > 1 ? this.#send([item]) : this.#giveUp(item, error));
           return;
         }
         fleet.report("messages wait for the cluster", error);

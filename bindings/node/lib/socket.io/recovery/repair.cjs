@@ -137,8 +137,6 @@ class Repair {
       if ((await this.top()) > 0) return;
       const after = Math.max(...answers.map(({ known }) => known));
       if (after === 0) await this.#place(1, "start", {});
-      // Servers of quorate 0.3 do not report their highest index, so entries may be missing. Force a gap.
-      else if (this.fleet.hasOlder(true)) await this.#place(after + GAP_JUMP, "start", {});
       else await this.#place(after + RESUME_JUMP, "resume", { after });
     })().finally(() => (this.#resuming = undefined));
     return this.#resuming;
