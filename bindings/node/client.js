@@ -20,8 +20,6 @@
   const CONFIRM_BYTES = 16 * 1024;
   /** An input that was under way in this many crashes is given up, in case the server fails to find it as their cause. */
   const CRASHES_MAX = 8;
-  /** An older release of quorate exempts the inputs of this time from `maxMessagesPerSecond`. */
-  const EXEMPT_MS = 10000;
   /** A type of input that is sent this often in a second answers no prompt. */
   const STREAM_MIN = 8;
   /** The SDK's defaults, and what replaces them: reconnect from the start, each second, for five minutes. */
@@ -296,9 +294,7 @@
     resumePlainly() {
       this.replay = new Replay();
       const first = this.sent - this.room.reconnection.maxEnqueuedMessages;
-      const lost = this.inputs.dropWhile(
-        ({ number, at }) => number <= first && !(this.copy && Date.now() - at < EXEMPT_MS),
-      );
+      const lost = this.inputs.dropWhile(({ number }) => number <= first);
       if (lost.length > 0)
         console.warn(
           `quorate: ${lost.length} inputs beyond 'maxEnqueuedMessages' are not sent: this room does not support reliable()`,

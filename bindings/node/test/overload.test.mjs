@@ -57,9 +57,9 @@ test("a process of a large fleet reads no table, and only the saves of the rooms
 
 test("all searches share the polls for all vacant rooms, and read a save only if it has no summary", async () => {
   const [family, kind] = ["f".repeat(16), "0".repeat(16)];
-  for (const marks of [{ family, kind }, {}]) {
+  for (const marks of [{ family, kind }, { family }]) {
     let [reads, polls, surveys] = [0, 0, 0];
-    const bytes = pack(kind, { name: "game", seats: { players: [] }, maxClients: 2, ...marks });
+    const bytes = pack({ name: "game", seats: { players: [] }, maxClients: 2, ...marks });
     const machinery = () => ({
       types: { nameFor: (summary) => summary.family === family && summary.kind === kind && "game" },
       vacantRooms: { mayBeRestored: () => true },
@@ -76,7 +76,7 @@ test("all searches share the polls for all vacant rooms, and read a save only if
     for (const id of names(100)) gaps.open(id);
     await Promise.all(names(100).map(() => gaps.awaitMissed({ name: "game" })));
     assert.ok(polls > 3 && surveys <= polls + 1, `${surveys} surveys in ${polls} polls`);
-    assert.equal(reads, marks.family ? 0 : 100);
+    assert.equal(reads, marks.kind ? 0 : 100);
   }
 });
 

@@ -141,9 +141,9 @@ class Machinery {
 
   /** Returns the schedule that all rooms with this `saveEveryMs` share. @param {number} everyMs */
   scheduleFor(everyMs) {
-    const { node, driver, processes, outage } = this.fleet;
+    const { node, driver, outage } = this.fleet;
     if (!this.#schedules.has(everyMs))
-      this.#schedules.set(everyMs, new Schedule({ everyMs, node, handle: driver.handle, processes, outage }));
+      this.#schedules.set(everyMs, new Schedule({ everyMs, node, handle: driver.handle, outage }));
     return /** @type {Schedule} */ (this.#schedules.get(everyMs));
   }
 

@@ -161,10 +161,9 @@ async function forwardUpgrade(stream, request, socket, head, { sign, openUntil =
  */
 async function receiveUpgrade(stream) {
   const description = await readFrame(stream, HEAD_MAX);
-  // A forwarding process with quorate 0.3 does not send the HTTP version, so default to 1.1.
-  const defaults = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1, complete: true, upgrade: true };
   if (!description) return undefined;
-  const request = restoreRequest(description, Object.assign(new IncomingMessage(disguise(stream)), defaults));
+  const empty = Object.assign(new IncomingMessage(disguise(stream)), { complete: true, upgrade: true });
+  const request = restoreRequest(description, empty);
   return { request, offer: /** @type {unknown} */ (JSON.parse(description.toString())[2]) };
 }
 

@@ -117,7 +117,7 @@ class Machine {
 
   /** Ends the room as a crash would. Returns the function that lets it be restored, from a save that `edit` may change. */
   kill() {
-    const { pack, markOf, unpack } = this.world.part("save/format");
+    const { pack, unpack } = this.world.part("save/format");
     const [{ bytes }, claim] = [this.#safe, this.#claim];
     const isBehind = this.isCut || this.#safe !== this.#committed;
     this.#kills++;
@@ -131,7 +131,7 @@ class Machine {
       const saved = { ...unpack(bytes), ...(isBehind && { owner: undefined }), ...edit };
       if (!this.keepsEvidence) await this.world.part("faults/suspect").acquit(this.fleet.node, this.match.room.roomId);
       await claim.save(bytes);
-      await claim.release(pack(markOf(bytes), saved));
+      await claim.release(pack(saved));
       return true;
     };
   }

@@ -42,7 +42,7 @@ function crossCheckScans(world) {
   const { prototype } = world.part("save/saver").Saver;
   const { write, verify } = prototype;
   const saved = new WeakMap();
-  const commonOf = ({ match }) => inspect(captureCommon(match, match.hasCacheHooks), { depth: 5 });
+  const commonOf = ({ match }) => inspect(captureCommon(match), { depth: 5 });
   prototype.write = function () {
     const writing = write.call(this);
     try {

@@ -63,7 +63,7 @@ async function writeAll(node, commands) {
  * @param {Fault} fault
  */
 async function setAside(node, roomId, bytes, fault) {
-  const { name, options, family } = unpack(bytes) ?? {};
+  const { name, options, family = markOf(bytes) } = unpack(bytes) ?? {};
   const [saveKey, faultKey] = keysOf(roomId);
   const until = new Date(Date.now() + KEEP_MS).toISOString().slice(0, 16).replace("T", " ");
   await writeAll(node, [
@@ -74,7 +74,7 @@ async function setAside(node, roomId, bytes, fault) {
     ["DEL", accusationKey(roomId)],
   ]);
   const lacks = `it is set aside: ${fault.cause}`;
-  return pack(markOf(bytes), { name, options, family, lacks, setAsideFor: fault.cause });
+  return pack({ name, options, family, lacks, setAsideFor: fault.cause });
 }
 
 /**

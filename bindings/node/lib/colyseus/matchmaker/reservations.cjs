@@ -1,6 +1,6 @@
 // Repeats the calls that reserve a seat in another process, after a link between nodes has broken. The link to a process
-// breaks when that is stopped for a moment. Calls in flight are then lost if an end is a light node or runs release 0.5.0,
-// as are those that follow the end of its session. Redis would deliver them late.
+// breaks when that is stopped for a moment. Calls in flight are then lost if an end is a light node, as are those that
+// follow the end of its session. Redis would deliver them late.
 //
 // Invariant: a call that arrives twice runs once.
 "use strict";
@@ -89,8 +89,6 @@ class Reservations {
     while (performance.now() < this.#repeatUntil) {
       const older = [...this.#open.keys()];
       await sleep(REPEAT_EVERY_MS, undefined, { ref: false });
-      // A process of quorate 0.5 would reserve the seat again.
-      if (this.peers.hasOlder) continue;
       for (const topic of older)
         this.#open
           .get(topic)

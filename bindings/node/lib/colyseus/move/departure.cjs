@@ -110,8 +110,8 @@ class Departure {
       throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
   }
 
-  /** Pauses the room, and returns its last save. @param {boolean} [isOnlyState] */
-  async #freeze(isOnlyState) {
+  /** Pauses the room, and returns its last save. */
+  async #freeze() {
     const { match } = this;
     const { room, activity } = match;
     activity.pause();
@@ -131,7 +131,7 @@ class Departure {
       await output.flushed(FLUSH_MS);
       patch();
     }
-    const saved = capture(match, isOnlyState);
+    const saved = capture(match);
     const { bytes, receipts } = match.seats.absentPlayers.copies.save();
     this.#receipts = receipts;
     [match.status.frozen, match.status.isDisturbed] = [this.#thaw.promise, false];
@@ -172,7 +172,7 @@ class Departure {
     const { match } = this;
     const move = async () => {
       await heir.ask("create", match.room.roomId, this.#about);
-      const bytes = pack(match.family, { ...(await this.#freeze()), heir: heir.processId });
+      const bytes = pack({ ...(await this.#freeze()), heir: heir.processId });
       await heir.ask("restore", bytes, true);
       this.#checkUndisturbed();
       try {
@@ -226,7 +226,7 @@ class Departure {
     // move fails.
     let register = () => {};
     await this.#attempt(async () => {
-      const bytes = pack(match.family, await this.#freeze());
+      const bytes = pack(await this.#freeze());
       await checkSave?.(bytes);
       register = match.contents.keepEntries();
       await heir.create(roomId, this.#about);
@@ -248,34 +248,19 @@ class Departure {
     return heir.match;
   }
 
-  /**
-   * Saves the room and releases its claim without choosing a successor. A process that starts later restores it. With
-   * `isForOlder`, the save is written so that a process with quorate 0.3 can restore it.
-   *
-   * @param {boolean} isForOlder
-   */
-  release(isForOlder) {
+  /** Saves the room and releases its claim without choosing a successor. A process that starts later restores it. */
+  release() {
     const { match, fleet } = this;
-    const checkOlder = () => {
-      if (
-        isForOlder &&
-        !((match.hasCacheHooks || match.contents.isOnlyState()) && match.markFor(capture(match, true)) === match.kind)
-      ) {
-        throw new Obstacle("the other processes run quorate 0.3, which would restore only a part of it");
-      }
-    };
     return this.#attempt(async () => {
-      checkOlder();
       // Check that the cluster accepts a save while the room can still stay. The final save is written only after the
       // room has stopped.
       if (!(await match.saver.save())) throw match.saver.error ?? new Busy();
-      const saved = await this.#freeze(isForOlder || undefined);
-      checkOlder();
+      const saved = await this.#freeze();
       // Serialize the room before the wait, in which code outside it could still change it.
-      const frozen = unpack(pack(match.family, saved));
+      const frozen = unpack(pack(saved));
       match.status.isHandedOver = true;
       const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.lifecycle.deadline - performance.now()));
-      const bytes = pack(match.markFor(saved), { ...frozen, tail, isPlanned: !fleet.lifecycle.hasCrashed });
+      const bytes = pack({ ...frozen, tail, isPlanned: !fleet.lifecycle.hasCrashed });
       await match.stopAndRelease(bytes);
     });
   }

@@ -157,8 +157,7 @@ async function tryToMove(match, attempts) {
     lifecycle.deadline - performance.now(),
   );
   if (!others) return true;
-  const ring = Ring.of(others, match.family);
-  const heirs = ring.line(room.roomId);
+  const heirs = Ring.of(others, match.family).line(room.roomId);
   const { heir, areAllStalled } = await chooseHeir(heirs, others, attempts);
   const isAlone = others.size === 0 || areAllStalled;
   if (isAlone && (await isSaferHere(fleet, attempts))) {
@@ -170,12 +169,10 @@ async function tryToMove(match, attempts) {
       "the other processes have another db or keyPrefix, so the rooms of this one wait for a process with its own";
     warnOnce("QUORATE_OTHER_KEYS", text);
   }
-  const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
     if (heir)
       await new Departure(match).to(new RemoteArrival(fleet.node, lifecycle, heir, String(others.get(heir)?.node)));
-    else if (hasOlder || isAlone || (lifecycle.hasCrashed && heirs.length === 0))
-      await new Departure(match).release(hasOlder);
+    else if (isAlone || (lifecycle.hasCrashed && heirs.length === 0)) await new Departure(match).release();
     else if (heirs.length === 0) {
       attempts.isMisfit = true;
       match.reportObstacle("no other process has this type of room with the same 'version' and line of Colyseus");
@@ -184,7 +181,7 @@ async function tryToMove(match, attempts) {
     const isPassing = error instanceof Busy || isOutage(error);
     if (!isPassing) match.reportObstacle(messageOf(error));
     if (!isPassing) attempts.isLate = error instanceof Timeout;
-    attempts.isMisfit ||= error instanceof Refusal || (!heir && hasOlder && error instanceof Obstacle);
+    attempts.isMisfit ||= error instanceof Refusal;
     const count = refusals.get(heir ?? "")?.count ?? 0;
     const ms =
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
@@ -194,7 +191,7 @@ async function tryToMove(match, attempts) {
       attempts.misfits.set(others.get(heir)?.release ?? heir, askAt);
     }
   }
-  return heirs.length > 0 || hasOlder || others.size === 0;
+  return heirs.length > 0 || others.size === 0;
 }
 
 /**
@@ -206,7 +203,7 @@ async function tryToMove(match, attempts) {
 async function leaveBehind(match) {
   const { fleet } = match;
   const release = () =>
-    new Departure(match, true).release(false).then(
+    new Departure(match, true).release().then(
       () => undefined,
       (error) => error ?? true,
     );
@@ -257,7 +254,7 @@ async function isLastInDevelopment({ lifecycle, outage, processes }) {
 async function releaseAtOnce(match) {
   // A room that was just restored is paused while its players return, and cannot be saved until then.
   await until(() => !match.activity.isPaused, RETURN_MS);
-  await new Departure(match, true).release(false).catch((error) => {
+  await new Departure(match, true).release().catch((error) => {
     if (!(error instanceof Busy)) match.reportObstacle(messageOf(error));
   });
 }

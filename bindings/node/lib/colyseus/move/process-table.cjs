@@ -111,9 +111,7 @@ class ProcessTable {
     () => ask(this.fleet.presence.handle.shared, "awaitsSuccessor").catch(() => false),
     () => RETRY_MS,
   );
-  /** Whether the table, when it was last read, had a process that ignores the heartbeats of `schedule.cjs`. */
-  someIgnoreHeartbeats = false;
-  /** Whether it had a process that would take rooms, but has another database or key prefix. */
+  /** Whether the table, when it was last read, had a process that would take rooms, but has another database or key prefix. */
   hasOtherNamespace = false;
   /** @type {WeakMap<object, Map<string, Row>>} */
   #others = new WeakMap();
@@ -139,7 +137,6 @@ class ProcessTable {
     const strangers = [...table.values()].filter((row) => (row.namespace ?? "") !== this.fleet.namespace.tag);
     this.hasOtherNamespace = strangers.some(takesRooms);
     for (const row of strangers) row.isStandalone = true;
-    this.someIgnoreHeartbeats = [...table.values()].some((row) => !row.readsHeartbeats);
     return table;
   }
 

@@ -2,8 +2,7 @@
 // one byte stream.
 //
 // Each frame is a 4-byte length and a V8-serialized value. A request has the arguments of the next step in `STEPS_MS`.
-// A response is null for success, or an error message. A second frame then has the error's kind, except from releases up
-// to 0.7.
+// A response is null for success, or an error message. A second frame then has the error's kind.
 //
 // Invariant: when the stream ends, the new copy of the room resumes if it has opened, and is discarded otherwise.
 "use strict";
@@ -44,13 +43,6 @@ function kindOf(error) {
   return error.mayPass ? "passing-misfit" : "misfit";
 }
 
-/** Reads the kind from a message of release 0.7 or earlier. @param {string} message @returns {Kind} */
-function kindOfOldMessage(message) {
-  if (message === "the next process cannot take it now") return "busy";
-  if (!message.startsWith("its data does not fit the next release")) return "other";
-  return /has changed a callback|a timer calls|no longer starts a timer/.test(message) ? "passing-misfit" : "misfit";
-}
-
 /** The error for a process that has not answered in time. It says nothing about the room. */
 class Timeout extends Error {}
 
@@ -81,8 +73,8 @@ class RemoteArrival {
       if (!response) return null;
       const message = deserialize(response);
       if (message === null) return {};
-      const kind = await readFrame(this.#stream, FRAME_MAX).catch(() => null);
-      return { message, kind: kind ? deserialize(kind) : kindOfOldMessage(String(message)) };
+      const kind = await readFrame(this.#stream, FRAME_MAX);
+      return kind ? { message, kind: deserialize(kind) } : null;
     };
     const ms = Math.min(STEPS_MS[step], Math.max(STEPS_MS.finish / 2, this.lifecycle.deadline - performance.now()));
     const answer = await within(

@@ -13,17 +13,17 @@ const { createHash } = require("node:crypto");
  * @typedef {object} Row
  * @property {string} node
  * @property {string[]} kinds the digests of the room types that the process can restore
- * @property {string} [release] a digest of the code of its room types; missing up to quorate 0.5
- * @property {string} [deployment] the platform's name for the process' deploy; missing up to quorate 0.6
+ * @property {string} [release] a digest of the code of its room types, if it takes rooms
+ * @property {string} [deployment] the platform's name for the process' deploy
  * @property {number} rooms
  * @property {boolean} isLeaving
  * @property {boolean} [isStandalone]
  * @property {string} [namespace] the tag of its database and key prefix, unless these are the default
- * @property {import("../../client/life-sign.cjs").Sign} [sign] missing up to quorate 0.5
- * @property {boolean} [readsHeartbeats] whether it applies the heartbeats of `schedule.cjs`; missing up to quorate 0.5
+ * @property {import("../../client/life-sign.cjs").Sign} [sign] unless the process has none
+ * @property {true} readsHeartbeats only for quorate 0.8.0, which otherwise saves even unchanged rooms in each round
  */
 
-/** How many processes are ordered by load. In a fleet up to this size, the order matches that of quorate 0.3. */
+/** How many processes are ordered by load. */
 const FRONT = 16;
 
 /**

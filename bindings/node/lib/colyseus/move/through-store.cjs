@@ -25,7 +25,7 @@ async function release(match, cancelled) {
   const isToGo = () => match.status.stage === "playing" && !match.status.isEnding && !cancelled.aborted;
   let cause = "";
   for (const end = performance.now() + PATIENCE_MS; isToGo() && performance.now() < end;) {
-    await new Departure(match, true).release(false).catch((error) => {
+    await new Departure(match, true).release().catch((error) => {
       cause = messageOf(error);
       return sleep(RETRY_MS);
     });

@@ -406,8 +406,7 @@ class Seats {
       const queue = this.activity.isPaused ? internals.queueOf(client) : undefined;
       return {
         fields,
-        // quorate 0.6 ignores `next`, but accepts `used`.
-        used: used ?? next?.token,
+        used,
         next: next?.token,
         isReflected: this.absentPlayers.copies.reflected.has(sessionId),
         identity,

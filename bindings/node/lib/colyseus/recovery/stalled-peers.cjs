@@ -42,8 +42,6 @@ class Peers {
   /** When each process that may be only stalled has lost its session. @type {Map<Sign, number>} */
   #missing = new Map();
 
-  /** Whether the table had a process without a sign when it was last read. */
-  hasOlder = false;
   /** The signs that have answered once. @type {WeakSet<Sign>} */
   #reachable = new WeakSet();
 
@@ -55,7 +53,6 @@ class Peers {
     this.processes = processes;
     this.node.on("boundTaken", ({ node }) => {
       for (const [processId, sign] of this.#signs) if (sign.node === node) this.#watch(processId, sign);
-      if (this.hasOlder) this.#read();
     });
     for (const event of /** @type {const} */ (["sessionRenewed", "resumed", "missed"]))
       this.node.on(event, () => this.greet());
@@ -92,7 +89,6 @@ class Peers {
   async #read() {
     const table = await this.processes.table().catch(() => undefined);
     if (!table) return;
-    this.hasOlder = [...table.values()].some(({ sign }) => !sign);
     for (const [processId, sign] of this.#signs) if (!table.has(processId)) this.#watch(processId, sign);
     for (const [processId, { sign }] of table) this.#note(processId, sign);
   }

@@ -247,7 +247,7 @@ class VacantRooms {
       if (await isSettledAfter(TURN_MS)) return;
     const remainingMs = () => {
       if (!saved || !(saved.lacks || fleet.types.accepts(saved))) return isForeign ? 0 : EXPIRY_MS;
-      if (table) return Ring.of(table, markOf(bytes)).place(processId, roomId, saved.failedIn) * TURN_MS - waitedMs;
+      if (table) return Ring.of(table, saved.family).place(processId, roomId, saved.failedIn) * TURN_MS - waitedMs;
       if (saved.failedIn?.includes(processId)) return (drawPlace(count, 1) + 1) * TURN_MS;
       // All processes stop waiting for the move's target at about the same time, so stagger them again.
       return heirMs > 0 ? waitedMs : 0;
@@ -348,7 +348,7 @@ class VacantRooms {
     // Back off before releasing the claim, so that a temporary failure does not use up all attempts at once.
     if (!fleet.lifecycle.isLeaving) await sleep(failures * RETRY_MS);
     const failedIn = [...(saved.failedIn ?? []), fleet.matchMaker.processId];
-    const bytes = pack(markOf(expected), { ...saved, isPlanned: false, heir: undefined, failures, failedIn, failure });
+    const bytes = pack({ ...saved, isPlanned: false, heir: undefined, failures, failedIn, failure });
     await releaseClaim(claim, bytes, fleet.lifecycle);
   }
 }

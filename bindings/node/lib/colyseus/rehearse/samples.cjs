@@ -33,7 +33,7 @@ function sampleOf(match, roomTypes) {
   const { roomId, roomName: name } = match.room;
   const types = roomTypes.all().map((type) => type.name);
   try {
-    return { roomId, name, types, bytes: pack(match.family, capture(match)) };
+    return { roomId, name, types, bytes: pack(capture(match)) };
   } catch (error) {
     return { roomId, name, types, obstacle: messageOf(error) };
   }
@@ -65,7 +65,8 @@ const offerSamples = (node, matches, types) =>
   });
 
 /**
- * Returns the rooms of one process, or undefined if it runs quorate 0.5 or older. Throws if it does not answer.
+ * Returns the rooms of one process, or undefined if it offers none, as without movable rooms. Throws if it does not
+ * answer.
  *
  * @param {import("../../../index.js").Node} node
  * @param {string} id the node of that process

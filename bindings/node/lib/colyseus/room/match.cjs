@@ -277,16 +277,6 @@ class Match {
   }
 
   /**
-   * Returns the mark at the start of a save, which tells a process whether it can restore the room (see `format.cjs`).
-   * quorate 0.3 recognizes only `kind`. A save with data that 0.3 would lose is marked with `family`, so 0.3 skips it.
-   *
-   * @param {import("../save/format.cjs").Saved} saved
-   */
-  markFor({ contents, seats, timers }) {
-    return contents || timers?.length || seats.players.some(({ shape }) => shape) ? this.family : this.kind;
-  }
-
-  /**
    * Returns a save that only says why the room cannot be restored.
    *
    * @param {string} lacks
@@ -296,7 +286,7 @@ class Match {
     const { family } = this;
     // Only a singleton is created anew from a note. The options may be what makes the room too large.
     const options = this.plan.isSingleton ? this.options : {};
-    return pack(family, { name: this.room.roomName, options, family, lacks, owner });
+    return pack({ name: this.room.roomName, options, family, lacks, owner });
   }
 
   /**

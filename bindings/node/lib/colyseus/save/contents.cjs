@@ -20,7 +20,6 @@ const { Origin } = require("../../graph/analyze/origin.cjs");
 const { Reader, isOtherRelease } = require("../../graph/serialize/reader.cjs");
 const { Writer } = require("../../graph/serialize/writer.cjs");
 const { Misfit, migrate, refuseMisfit } = require("./migration.cjs");
-const { outlineOf } = require("./legacy-outline.cjs");
 const { SchemaChanges } = require("../state/schema-changes.cjs");
 const { findStale, hashesOf, withoutVarying } = require("./stale-data.cjs");
 const { Task, cancelTask, taskOf } = require("../tasks/tasks.cjs");
@@ -101,8 +100,6 @@ class Contents {
   #born = new Map();
   /** @type {Array<{ work: () => void, isLast: boolean }>} */
   #whenAttached = [];
-  /** The `outlineOf` digest right after `onCreate`, which `isOnlyState` compares against. */
-  #firstOutline = "";
   #rewound = 0;
   /** The last `rewoundCount`. @type {number | undefined} */
   #lastRewound;
@@ -294,15 +291,14 @@ class Contents {
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
     this.#rewound = this.internals.rewoundCount(this.self) ?? 0;
     this.size.begin(true);
-    const first = this.#write(true);
-    this.#firstOutline = outlineOf(first);
+    const first = this.#writeFirst();
     if (saved?.leftOut?.length) {
       // Until `restore` ends, also leave out what the save did. Those fields would otherwise look deleted.
       this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
       this.#updateAnchors();
     }
     this.endCreation();
-    const hashes = first.writer.isTooLarge ? new Map() : withoutVarying(this.#hashData(), classes);
+    const hashes = first.isTooLarge ? new Map() : withoutVarying(this.#hashData(), classes);
     this.#firsts = [...hashes.values()];
     // The restore replaces what was measured.
     if (saved) this.size.reset();
@@ -377,10 +373,12 @@ class Contents {
     return { roots, writer };
   }
 
-  #write(isFirst = false) {
+  /** Writes the room as `onCreate` has made it, which records the origin of its objects. Returns the writer. */
+  #writeFirst() {
     return this.classes.closures.atOnce(() => {
       const { roots, writer } = this.#beginWrite();
-      return { graph: isFirst ? writer.writeFirst(roots) : writer.write(roots), writer };
+      writer.writeFirst(roots);
+      return writer;
     });
   }
 
@@ -459,14 +457,6 @@ class Contents {
       ofModules,
       this.seats.obstacle,
     ].filter((text) => typeof text === "string");
-  }
-
-  /**
-   * Returns whether everything but the schema state is unchanged since `onCreate`, so that saving only the state loses
-   * nothing.
-   */
-  isOnlyState() {
-    return this.#firstOutline !== "" && outlineOf(this.#write()) === this.#firstOutline;
   }
 
   /**

@@ -1,9 +1,8 @@
 // The format of a room's save: a 16-character digest (the mark), a V8-serialized `Saved` record, and a fixed-size
-// summary. quorate 0.3 writes no summary, and V8 ignores it as trailing bytes.
+// summary, which V8 ignores as trailing bytes.
 //
-// The mark says which processes can restore the save. A *family* is a digest of the Colyseus release line, the room's
-// name and its `version`. A *kind* also covers the exact schema. Saves that quorate 0.3 can restore are marked with
-// their kind. All others are marked with their family, so that quorate 0.3 ignores them.
+// The mark is the room's *family*, which says which processes can restore the save. It is a digest of the Colyseus
+// release line, the room's name and its `version`. A *kind* also covers the exact schema.
 "use strict";
 
 const { deserialize, serialize } = require("node:v8");
@@ -83,11 +82,11 @@ const markOf = (bytes) => bytes.toString("latin1", 0, MARK_LENGTH);
 /** @param {Partial<Saved>} saved */
 const hasSeats = ({ isLocked, seats, maxClients = 0 }) => !isLocked && Number(seats?.players.length) < maxClients;
 
-/** @param {string} mark @param {Partial<Saved>} saved @param {Uint8Array[]} pieces its serialized form */
-function pack(mark, saved, pieces = [serialize(saved)]) {
+/** @param {Partial<Saved> & { family: string }} saved @param {Uint8Array[]} pieces its serialized form */
+function pack(saved, pieces = [serialize(saved)]) {
   const { family, kind, lacks } = saved;
-  const summary = family && kind && !lacks ? family + kind + (hasSeats(saved) ? "open" : "full") : "";
-  return Buffer.concat([Buffer.from(mark, "latin1"), ...pieces, Buffer.from(summary, "latin1")]);
+  const summary = kind && !lacks ? family + kind + (hasSeats(saved) ? "open" : "full") : "";
+  return Buffer.concat([Buffer.from(family, "latin1"), ...pieces, Buffer.from(summary, "latin1")]);
 }
 
 /** @param {Buffer} tail the end of a save @returns {Summary | undefined} */
@@ -106,7 +105,7 @@ function unpack(bytes) {
   try {
     const saved = bytes && deserialize(bytes.subarray(MARK_LENGTH));
     for (const [object, prototype] of saved?.prototypes ?? []) Object.setPrototypeOf(object, prototype);
-    return bytes && typeof saved?.name === "string" ? { kind: markOf(bytes), ...saved } : undefined;
+    return bytes && typeof saved?.name === "string" ? { kind: markOf(bytes), family: markOf(bytes), ...saved } : undefined;
   } catch {
     return undefined;
   }

@@ -147,16 +147,15 @@ const unusual = new WeakMap();
  * Like `pack` after `prepare`, but takes only one pass over ordinary data. Throws if the save is too large.
  *
  * @param {SizeGuard} size
- * @param {string} mark
  * @param {Saved} saved
  * @param {import("../../graph/serialize/writer.cjs").Writer} [writer]
  */
-function prepareAndPack(size, mark, saved, writer) {
+function prepareAndPack(size, saved, writer) {
   const savesLeft = unusual.get(size) ?? 0;
   const pieces = savesLeft > 0 || size.isInDoubt ? undefined : cloneToPieces(saved, size.bytesMax);
   if (!pieces) unusual.set(size, savesLeft > 0 ? savesLeft - 1 : UNUSUAL_SAVES);
   const prepared = pieces ? saved : prepare(size, saved, writer);
-  const bytes = pack(mark, prepared, pieces);
+  const bytes = pack(prepared, pieces);
   size.check(bytes.length, () => fieldsOf(saved, size.bytesMax, writer));
   if (pieces) size.accept(bytes.length);
   return { saved: prepared, bytes, isOrdinary: pieces !== undefined };

@@ -27,8 +27,6 @@ const SLICE_MAX_MS = 8;
 const CLOCK_LAG_MAX_MS = 30_000;
 /** How long the cluster keeps a heartbeat without an owner. A room that is restored later continues from the time of its save. */
 const KEPT_MS = 3_600_000;
-/** How often the table of processes is read, for each of its rows, to notice a rollback to quorate 0.5. */
-const TABLE_PER_ROW_MS = 2_000;
 /** How long the rooms that are being restored share one read of a heartbeat. */
 const SHARED_READ_MS = 1_000;
 
@@ -47,7 +45,6 @@ const newName = () => PREFIX + randomBytes(ID_BYTES).toString("base64url");
  * @property {number} everyMs
  * @property {import("../../../index.js").Node} node
  * @property {import("../../handle.cjs").Handle} handle that of the driver
- * @property {import("../move/process-table.cjs").ProcessTable} processes
  * @property {import("../recovery/outage.cjs").Outage} outage
  */
 
@@ -66,16 +63,14 @@ class Schedule {
   #isWriting = false;
   #hasFailed = false;
   #writtenAt = performance.now();
-  #tableDueAt = 0;
   /** The `verifiedAt` of each room that has stopped without a final save. @type {Map<string, number>} */
   #stopped = new Map();
 
   /** @param {ScheduleOptions} options */
-  constructor({ everyMs, node, handle, processes, outage }) {
+  constructor({ everyMs, node, handle, outage }) {
     this.everyMs = everyMs;
     this.node = node;
     this.handle = handle;
-    this.processes = processes;
     this.outage = outage;
     this.#batch = new Batch(handle);
   }
@@ -99,8 +94,8 @@ class Schedule {
     this.#isInRound = true;
     const at = performance.now();
     this.#sliceEnd = at + SLICE_MS;
-    // quorate 0.5 ignores heartbeats. Without them, the passing of time is a change.
-    const hasHeartbeat = !this.#hasFailed && !this.processes.someIgnoreHeartbeats;
+    // Without a heartbeat, the passing of time is a change.
+    const hasHeartbeat = !this.#hasFailed;
     let isHeartbeatDue = this.#hasFailed;
     /** @type {Saver[]} */
     const changed = [];
@@ -122,7 +117,6 @@ class Schedule {
     this.#batch.send();
     this.#isInRound = false;
     if (isHeartbeatDue && !this.#isWriting && this.#savers.size > 0) this.#writeHeartbeat(at);
-    if ((isHeartbeatDue || !hasHeartbeat) && at >= this.#tableDueAt) this.#readTable();
   }
 
   /** Returns the savers whose rooms must be scanned. @param {number} at @param {(saver: Saver) => void} skip gets the others */
@@ -157,12 +151,6 @@ class Schedule {
     await nextTurn();
     const now = performance.now();
     this.#sliceEnd = now + Math.min(Math.max(SLICE_MS, now - begin), SLICE_MAX_MS);
-  }
-
-  async #readTable() {
-    this.#tableDueAt = Infinity;
-    const table = await this.processes.table().catch(() => undefined);
-    this.#tableDueAt = performance.now() + TABLE_PER_ROW_MS * (table?.size || 1);
   }
 
   /** @param {number} at when the round has begun */

@@ -97,24 +97,24 @@ function captureState(match) {
   };
 }
 
-/** @param {Match} match @param {boolean} isOnlyState */
-function captureSeats(match, isOnlyState) {
-  const seats = match.seats.save(isOnlyState);
+/** @param {Match} match */
+function captureSeats(match) {
+  const seats = match.seats.save(match.hasCacheHooks);
   seats.reservations = fittingReservations(seats.reservations, match.fleet.limits.valueMax, match.room.roomName);
   return seats;
 }
 
-/** Returns the fields that every save has, except for the clocks and those that never change. @param {Match} match @param {boolean} isOnlyState */
-function captureCommon(match, isOnlyState) {
+/** Returns the fields that every save has, except for the clocks and those that never change. @param {Match} match */
+function captureCommon(match) {
   const { room, internals } = match;
   const listing = Object.entries(internals.listing(room)).filter(([name]) => !OF_OWNER.includes(name));
   if (match.hasSchema && room.state.constructor !== match.shape.classes[0]?.[0])
     throw new Obstacle("this.state is of another class than after onCreate. Set it there, and keep its class");
   return {
-    settings: isOnlyState ? undefined : Object.fromEntries(SETTINGS.map((name) => [name, room[name]])),
+    settings: match.hasCacheHooks ? undefined : Object.fromEntries(SETTINGS.map((name) => [name, room[name]])),
     failures: 0,
     nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
-    seats: captureSeats(match, isOnlyState),
+    seats: captureSeats(match),
     isLocked: !match.status.isLockedToStay && internals.isLockedByGame(room),
     isOpen: !room.locked,
     maxClients: room.maxClients,
@@ -144,14 +144,13 @@ function scanCommon(baseline, match) {
   baseline.note(room.locked);
   baseline.note(room.maxClients);
   baseline.note(room.autoDispose);
-  if (match.hasCacheHooks || !match.seats.scanIfSettled(baseline))
-    baseline.noteData(captureSeats(match, match.hasCacheHooks), 1);
+  if (match.hasCacheHooks || !match.seats.scanIfSettled(baseline)) baseline.noteData(captureSeats(match), 1);
 }
 
-/** @param {Match} match @param {boolean} isOnlyState */
-function captureParts(match, isOnlyState) {
-  const common = captureCommon(match, isOnlyState);
-  const graph = isOnlyState
+/** @param {Match} match */
+function captureParts(match) {
+  const common = captureCommon(match);
+  const graph = match.hasCacheHooks
     ? undefined
     : match.contents.classes.closures.atOnce((inspections) => captureContents(match, inspections));
   const data = graph?.saved ?? captureState(match);
@@ -174,10 +173,10 @@ function captureParts(match, isOnlyState) {
   return { saved, writer: graph?.writer };
 }
 
-/** Captures a room for a move. @param {Match} match @param {boolean} isOnlyState */
-function capture(match, isOnlyState = match.hasCacheHooks) {
+/** Captures a room for a move. @param {Match} match */
+function capture(match) {
   match.size.begin(true);
-  const { saved, writer } = captureParts(match, isOnlyState);
+  const { saved, writer } = captureParts(match);
   return prepare(match.size, saved, writer);
 }
 
@@ -190,7 +189,7 @@ function capture(match, isOnlyState = match.hasCacheHooks) {
  */
 function captureInPlay(match, owner) {
   match.size.begin(false);
-  const { saved, writer } = captureParts(match, match.hasCacheHooks);
+  const { saved, writer } = captureParts(match);
   saved.owner = owner;
   const written = writer && {
     classes: writer.classes,
@@ -198,7 +197,7 @@ function captureInPlay(match, owner) {
     values: writer.values,
     constants: writer.constants,
   };
-  return { written, ...prepareAndPack(match.size, match.markFor(saved), saved, writer) };
+  return { written, ...prepareAndPack(match.size, saved, writer) };
 }
 
 /**

@@ -43,10 +43,9 @@ const NS_PER_MS = 1e6;
 const NS_PER_S = 1_000_000_000n;
 
 /**
- * The readings of a room's clocks in milliseconds, and the Unix time `at` which they were taken, which quorate 0.6
- * needs. `os.uptime` shares the shift of `machine`.
+ * The readings of a room's clocks in milliseconds. `os.uptime` shares the shift of `machine`.
  *
- * @typedef {{ at: number, process: number, machine: number }} Readings
+ * @typedef {{ process: number, machine: number }} Readings
  */
 
 // A polyfill or a test may replace the global.
@@ -91,7 +90,6 @@ class Clocks {
   read() {
     const stoodMs = this.#stoppedAt === undefined ? 0 : real.now() - this.#stoppedAt;
     return {
-      at: Date.now(),
       process: real.now() + this.#shifts.process - stoodMs,
       machine: Number(real.hrtime()) / NS_PER_MS + this.#shifts.machine - stoodMs,
     };
