@@ -129,19 +129,9 @@ test("a room moves on after its library has become a part of the game", () => {
   }
 });
 
-test("unchanged code is the same build to and from quorate 0.6, which takes every copy for a library", () => {
-  for (const [from, to] of [
-    ["library", "game"],
-    ["game", "library"],
-  ]) {
-    const { graph } = deserialize(save(begin(from)));
-    delete graph.code.whole;
-    const { classes, origin, host } = create(load(to));
-    assert.ok(new Reader(classes, origin, host, graph).isSameBuild);
-    if (to === "game") continue;
-    // A rollback may undo an edit too. A library's class with a short name is then found by its text.
-    const edited = create(load(to, { game: GAME.replace("turns =", "extra = 1; turns =") }));
-    new Reader(edited.classes, edited.origin, edited.host, graph).read();
-    assert.equal(edited.self.turns.die.sides(), 6);
-  }
+test("unchanged code is the same build as in a save of quorate 0.6, which takes every copy for a library", () => {
+  const { graph } = deserialize(save(begin("library")));
+  delete graph.code.whole;
+  const { classes, origin, host } = create(load("game"));
+  assert.ok(new Reader(classes, origin, host, graph).isSameBuild);
 });

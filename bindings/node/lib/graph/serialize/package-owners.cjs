@@ -1,6 +1,6 @@
-// Lets two processes compare their code although one of them takes a package of the game for a library. quorate 0.6
-// does that with every copy in `node_modules`, and so does a release from before an entry in the option `packages`. All
-// code of that package would otherwise look added or removed, and rooms would be refused.
+// Lets two processes compare their code although one of them takes a package of the game for a library, as a release
+// from before an entry in the option `packages` does. All code of that package would otherwise look added or removed,
+// and rooms would be refused.
 //
 // Invariant: a save is checked against an analysis that leaves out the same packages as its writer did.
 "use strict";
@@ -57,20 +57,6 @@ function narrow(classes, names) {
 }
 
 /**
- * Returns the editions for a new save, each with the means to fill its `known`. The first is the code as quorate 0.6
- * sees it. A second has the whole game, if that is more.
- *
- * @param {Classes} classes
- * @returns {Array<{ edition: Edition, identities: import("../analyze/identity.cjs").Identities }>}
- */
-function editionsOf(classes) {
-  return [...new Set([narrow(classes, cachedFor(classes).copies), classes])].map(({ build, facts, identities }) => ({
-    edition: { build, digest: facts.digest, facts: facts.bytes, known: new Map() },
-    identities,
-  }));
-}
-
-/**
  * Returns this process' analysis and a saved graph, in the editions that can be compared.
  *
  * @param {Classes} classes
@@ -78,6 +64,8 @@ function editionsOf(classes) {
  * @returns {[Classes, import("./writer.cjs").Graph]}
  */
 function comparable(classes, graph) {
+  // Saves of quorate 0.7 and 0.8 have the edition for the whole game in `whole`, if that differs from the first. Earlier
+  // ones lack `whole`, and take every copy in `node_modules` for a library.
   const code = graph.code && { ...graph.code, ...graph.code.whole };
   const { copies } = cachedFor(classes);
   if (copies.length === 0 || code?.digest === classes.facts.digest) return [classes, { ...graph, code }];
@@ -85,4 +73,4 @@ function comparable(classes, graph) {
   return [narrow(classes, libraries ? copies.filter((name) => libraries.has(name)) : copies), { ...graph, code }];
 }
 
-module.exports = { comparable, editionsOf };
+module.exports = { comparable };

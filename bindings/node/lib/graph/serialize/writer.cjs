@@ -4,8 +4,8 @@
 // Primitives are stored as they are. A reference is `[row]`, or `[where, name]` for something that the restoring
 // process has itself, such as a class.
 //
-// A save has the format of `v8.serialize`, and not a new format with tables, so that earlier releases can read each
-// save, also after a crash. For speed, `internals/node/v8-format.cjs` writes those bytes itself, and leaves a save to
+// A save has the format of `v8.serialize`, and not a new format with tables, so that the previous release can read
+// each save, also after a crash. For speed, `internals/node/v8-format.cjs` writes those bytes itself, and leaves a save to
 // V8 only if it has unusual data. The price is knowledge of that format, which a check before the first save confirms,
 // and some constant bytes for each object. These files also make a save faster:
 //
@@ -23,7 +23,6 @@
 "use strict";
 
 const { types } = require("node:util");
-const { editionsOf } = require("./package-owners.cjs");
 const { canInspect, lackOfInspector } = require("../../internals/node/inspector.cjs");
 const { inspectAll } = require("./functions.cjs");
 const { OBJECT, ownKeys } = require("./kinds.cjs");
@@ -79,13 +78,13 @@ const LEAVE_OUT =
  * @typedef {[layout: number, label: number, data: any, extras: Extras | undefined, ...fields: any[]]} Row
  */
 /**
- * A serialized object graph. quorate 0.4 neither writes nor reads `code`.
+ * A serialized object graph.
  *
  * @typedef {object} Graph
  * @property {string} release the digest of the game's functions
  * @property {import("./package-owners.cjs").Edition & { whole?: object }} [code]
- *   what another build needs to check the save. `whole` has the second edition, or is empty; it is missing up to
- *   quorate 0.6.
+ *   what another build needs to check the save. `whole` says that it covers the game's own packages too. Saves of
+ *   quorate 0.4 have no `code`.
  * @property {Array<[string, number]>} ids
  * @property {SavedClass[]} classes
  * @property {Array<[number, string[]]>} layouts
@@ -196,7 +195,8 @@ class Writer {
   #parts = [0, 0, undefined, undefined];
   /** @type {Graph} */
   #graph;
-  #editions;
+  /** @type {import("./package-owners.cjs").Edition["known"]} */
+  #known = new Map();
 
   /** @param {import("./classes.cjs").Classes} classes @param {import("../analyze/origin.cjs").Origin} origin @param {Host} host */
   constructor(classes, origin, host) {
@@ -204,12 +204,11 @@ class Writer {
     this.classes = classes;
     this.origin = origin;
     this.host = host;
-    this.#editions = editionsOf(classes);
-    const { program } = classes;
+    const { program, build, facts } = classes;
     /** @type {Graph["ids"]} */
     const ids = Array.from(program.idFields, ([name, [holder, key]]) => [name, holder[key]]);
     for (const [holder] of program.idFields.values()) this.nameOf(holder);
-    const code = { ...this.#editions[0].edition, whole: this.#editions[1]?.edition ?? {} };
+    const code = { build, digest: facts.digest, facts: facts.bytes, known: this.#known, whole: {} };
     this.#graph = { release: program.digest, code, ids, classes: [], layouts: [], rows: [], roots: [] };
     if (program.unreadable)
       this.obstacles.set("code", `the room ${program.unreadable}. Give it onCacheRoom and onRestoreRoom`);
@@ -423,14 +422,12 @@ class Writer {
    * @returns {string}
    */
   nameOf(value) {
-    const { program } = this.classes;
+    const { program, identities } = this.classes;
     const name = String(program.names.get(value));
-    for (const { edition, identities } of this.#editions) {
-      for (let next = name; !edition.known.has(next);) {
-        const known = identities.describe(program.values.get(next));
-        edition.known.set(next, known);
-        next = known[3] ?? next;
-      }
+    for (let next = name; !this.#known.has(next);) {
+      const known = identities.describe(program.values.get(next));
+      this.#known.set(next, known);
+      next = known[3] ?? next;
     }
     return name;
   }
