@@ -303,7 +303,6 @@ export interface Leaderboard<T = string> {
  * - Each change of a room's number of clients is written at once, instead of being deferred (see `ClusterDriver`).
  * - A flush removes the room listings, as in Redis. With a prefix, they also have no reserved space, so a full cluster
  *   refuses new rooms.
- * - A light node whose gateway runs quorate 0.7.0 or earlier fetches all listings for each search.
  */
 export interface KeyOptions {
   /** The database, from 0 to 15. Defaults to 0. */

@@ -10,8 +10,7 @@ export interface RoomListing<Metadata = any> {
    * becomes text and must be searched for as text.
    *
    * Colyseus' `LobbyRoom` compares ids as text, and so misses the changes of a room with a numeric id. Use `String(id)`
-   * for a room that lobbies show. Nodes of quorate 0.7.0 or earlier leave a room with a numeric id out of their
-   * searches, including those that they run for a light node.
+   * for a room that lobbies show.
    */
   roomId: string;
   processId: string;

@@ -123,7 +123,7 @@ export type WarningCode =
    * screen may show what the crash has undone. Send the prompt again in `onReconnect`, or use `reliable`.
    */
   | "QUORATE_MESSAGES_NOT_UNDONE"
-  /** A room comes from an older quorate, which saved less. The warning stops once the upgrade is over. */
+  /** A room is restored from a save of quorate 0.5 or older, which holds less. Its next save is complete. */
   | "QUORATE_OLD_SAVE"
   /**
    * A request has failed, because its options exceed a limit. If your own client has sent them, send less, or raise the

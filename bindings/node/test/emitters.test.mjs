@@ -49,7 +49,7 @@ test("a save from Node.js 22 is restored, and a new one has the same form", () =
   const [old, now] = [OLD_SAVE, save(started())].map((bytes) => deserialize(bytes).graph);
   assert.deepEqual(now.layouts, old.layouts);
   assert.deepEqual([...now.code.known.keys()], [...old.code.known.keys()]);
-  // Quorate 0.7.0 finds the function by its keys, unless the save places it in another file.
+  // A restore finds the function by its keys, unless the save places it in another file.
   const [keys, , file] = now.code.known.get("global once");
   assert.deepEqual([keys, file], [old.code.known.get("global once")[0], "."]);
 });

@@ -479,8 +479,8 @@ class Delivery {
     const { delivery, isPlanned, unsent = [] } = saved;
     const players = [...this.seats.all.keys()];
     const { time = 0, ledgers = [], queues = [], uncounted, setBack } = delivery ?? {};
-    // A save without `delivery` comes from a release that counts no inputs. The room then tells its clients not to
-    // repeat what they have sent.
+    // A save without `delivery` has not counted the inputs. The room then tells its clients not to repeat
+    // what they have sent.
     this.#uncounted = new Map(delivery ? uncounted : players.map((sessionId) => [sessionId, this.#copy]));
     this.#setBack = new Set(isPlanned ? setBack : players);
     this.ledgers = new Map(ledgers.map(([sessionId, ledger]) => [sessionId, new Ledger(ledger, true)]));

@@ -108,7 +108,7 @@ class Arrival {
     if (!this.match) throw new Error("onCreate does not end");
     const { activity, shape, hasCacheHooks } = this.match;
     fleet.types.checkSchema(name, about.shape, shape);
-    if (hasCacheHooks || !about.family) return;
+    if (hasCacheHooks || about.hasOnlyState) return;
     // Wait for async calls that `onCreate` started without awaiting. They could otherwise overwrite restored data.
     const isLoaded = () => !workOf(this.match) || activity.sleeps().some((ms) => ms > NAP_MS);
     if (!(await until(isLoaded, LOADING_MS)))
@@ -218,7 +218,7 @@ class Arrival {
     this.#saved.tail = undefined;
     if (tail) {
       match.seats.absentPlayers.copies.confirm(tail.receipts);
-      match.leaves.inherit(tail.leaves ?? []);
+      match.leaves.inherit(tail.leaves);
       match.activity.inbox.prepend(tail);
     }
     if (this.#isFinished) return;

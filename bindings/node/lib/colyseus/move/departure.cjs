@@ -257,7 +257,7 @@ class Departure {
       if (!(await match.saver.save())) throw match.saver.error ?? new Busy();
       const saved = await this.#freeze();
       // Serialize the room before the wait, in which code outside it could still change it.
-      const frozen = unpack(pack(saved));
+      const frozen = /** @type {import("../save/format.cjs").Saved} */ (unpack(pack(saved)));
       match.status.isHandedOver = true;
       const tail = await this.#disconnect(Math.min(CLOSE_MS, fleet.lifecycle.deadline - performance.now()));
       const bytes = pack({ ...frozen, tail, isPlanned: !fleet.lifecycle.hasCrashed });

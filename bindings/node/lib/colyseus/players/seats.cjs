@@ -44,8 +44,6 @@ const LEFT_MIN_S = 1;
  * @property {string} [shape] the description of the client's schema, if that is older than the room's
  */
 /**
- * The fields from `next` on are missing up to quorate 0.6.
- *
  * @typedef {object} SavedPlayer
  * @property {any} fields
  * @property {number} view
@@ -456,15 +454,14 @@ class Seats {
     const { internals, room } = this;
     await Promise.all(reservations.map((reservation) => internals.reserve(room, reservation)));
     for (const player of players) {
-      // The game has no `onDrop`, so it does not know of this drop. quorate 0.6 saves a held seat in this way.
+      // The game has no `onDrop`, so it does not know of this drop. quorate 0.6 has saved held seats in this way.
       if (player.seconds !== undefined && !player.hasLeft && !room.onDrop)
         Object.assign(player, { heldMs: player.seconds * 1000, seconds: undefined, hook: undefined });
       // This release of the game may have added code after the wait.
       const name = player.hasLeft ? "onLeave" : "onDrop";
       if (player.endsWithWait && room[name] && continuationOfHook(this.plan.Game.prototype, name).goesOn)
         Object.assign(player, { endsWithWait: false, hook: { name, code: player.code } });
-      const used = player.used === player.next ? undefined : player.used;
-      const { fields, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
+      const { fields, used, identity, seconds, hook, hasLeft, code = hook?.code, shape = olderShape } = player;
       const client = Object.assign(new StandIn(internals, fields.sessionId, room), fields);
       const next = player.next ? { token: player.next, isSaved: true } : undefined;
       const seat = { client, used, next, identity, seconds, hook, hasLeft, code, shape, since: performance.now() };

@@ -141,9 +141,7 @@ class VacantRooms {
   /** Returns whether a process that runs now can restore a save. @param {Saved | undefined} saved */
   async canBeRestored(saved) {
     if (!saved || saved.lacks) return false;
-    return (
-      this.fleet.types.accepts(saved) || Ring.of(await this.fleet.processes.others(), String(saved.kind)).ids.length > 0
-    );
+    return this.fleet.types.accepts(saved) || Ring.of(await this.fleet.processes.others(), saved.kind).ids.length > 0;
   }
 
   /**
@@ -155,7 +153,7 @@ class VacantRooms {
   async mayBeRestored(saved) {
     if (await this.canBeRestored(saved)) return true;
     if (saved.lacks || this.fleet.types.isDefined(saved.name)) return false;
-    return Ring.of(await this.fleet.processes.others(), String(saved.family)).ids.length > 0;
+    return Ring.of(await this.fleet.processes.others(), saved.family).ids.length > 0;
   }
 
   /**
@@ -316,13 +314,14 @@ class VacantRooms {
     if (saved?.lacks) return giveUp(`it has no whole save, because ${saved.lacks}`);
     if (!saved || !fleet.types.accepts(saved))
       return giveUp("no process can read its save, which is of another schema, 'version' or line of Colyseus");
-    const failures = saved.isPlanned ? 0 : (saved.failedIn ? saved.failures : 0) + 1;
+    const failures = saved.isPlanned ? 0 : saved.failures + 1;
     if (failures > FAILURES_MAX) return giveUp(saved.failure ?? `${FAILURES_MAX} processes in a row failed with it`);
     /** @type {string | undefined} */
     let failure;
     const arrival = new Arrival(fleet);
     try {
-      // An older cluster drops a save whose owners keep ending before they write one, whichever room has ended them.
+      // A cluster below feature level 6 drops a save whose owners keep ending before they write one, whichever room
+      // has ended them.
       if (suspect.isRetaken) await claim.save(expected);
       fleet.monitor.noteClaim(roomId, claim);
       await suspect.restore(async () => {

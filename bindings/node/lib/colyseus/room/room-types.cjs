@@ -110,10 +110,10 @@ class RoomTypes {
   }
 
   /** Throws if this process cannot take a room, as far as that is known without creating one. @param {Partial<import("../save/format.cjs").Saved>} saved */
-  check({ name, kind, family, shape }) {
+  check({ name, family, shape }) {
     const type = this.all().find((one) => one.name === name);
     if (!type) throw new Error(`the next process has no movable room '${name}'`);
-    if (!this.#marksOf(type).includes(String(family ?? kind)))
+    if (!this.#marksOf(type).includes(String(family)))
       throw new Error("the next process has another 'version' or line of Colyseus, or another db or keyPrefix");
     if (type.plan.State) this.checkSchema(type.name, shape, Shape.of(this.internals.trees, type.plan.State));
   }

@@ -29,11 +29,14 @@ const { warnOnce } = require("../../warnings.cjs");
 /** @typedef {import("../tasks/initial-tasks.cjs").Birth} Birth */
 /** @typedef {import("../../../colyseus.js").Difference} Difference */
 /**
- * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. quorate 0.4 knows
- * only `born`. `leftOut` is the `leaveOut` option of the release that wrote the save. `firsts` has the hashes of the
- * data that `onCreate` made, and is missing up to quorate 0.5.
+ * A saved graph.
  *
- * @typedef {{ graph: Graph, born: string[], births?: Birth[], leftOut?: string[], firsts?: string[] }} SavedContents
+ * @typedef {object} SavedContents
+ * @property {Graph} graph
+ * @property {Birth[]} births the tasks that `onCreate` has started
+ * @property {string[]} born their keys
+ * @property {string[]} leftOut the `leaveOut` option of the release that wrote the save
+ * @property {string[]} firsts the hashes of the data that `onCreate` has made
  */
 
 const ENTRY = /^entry (.*?) of (.*)$/s;
@@ -281,9 +284,7 @@ class Contents {
       const { key } = birth;
       // Objects are matched by their path, which starts with the task's key. So a matched task takes the saved key, and
       // an unmatched one must not collide with any saved key.
-      birth.key =
-        pairs.get(birth)?.key ??
-        (saved?.births && saved.born.includes(key) ? `${key} of ${classes.program.digest}` : key);
+      birth.key = pairs.get(birth)?.key ?? (saved?.born.includes(key) ? `${key} of ${classes.program.digest}` : key);
       if (birth.key !== key) birth.order = key;
       tasks[at].key = birth.key;
       if (pairs.has(birth)) this.#paired.add(tasks[at].callback);
@@ -292,7 +293,7 @@ class Contents {
     this.#rewound = this.internals.rewoundCount(this.self) ?? 0;
     this.size.begin(true);
     const first = this.#writeFirst();
-    if (saved?.leftOut?.length) {
+    if (saved?.leftOut.length) {
       // Until `restore` ends, also leave out what the save did. Those fields would otherwise look deleted.
       this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
       this.#updateAnchors();
@@ -325,8 +326,8 @@ class Contents {
     }
   }
 
-  /** Warns of saved data that hides what `onCreate` makes now. @param {string[] | undefined} firsts those of the save */
-  #reportStale(firsts = []) {
+  /** Warns of saved data that hides what `onCreate` makes now. @param {string[]} firsts those of the save */
+  #reportStale(firsts) {
     const { paths, unchanged } = findStale(firsts, this.#hashes, () => this.#hashData());
     this.#firsts = unchanged;
     this.#hashes = new Map();
@@ -347,7 +348,7 @@ class Contents {
    * @returns {Map<Birth, Birth | undefined>}
    */
   #pair(tasks, saved) {
-    const { births = [] } = saved;
+    const { births } = saved;
     const [classes, graph] = comparable(this.classes, saved.graph);
     if (!this.isOtherRelease || !graph.code) {
       const byOrder = new Map(births.map((birth) => [birth.order ?? birth.key, birth]));

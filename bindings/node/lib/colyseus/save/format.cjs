@@ -7,6 +7,7 @@
 
 const { deserialize, serialize } = require("node:v8");
 const { digestOf } = require("../../graph/reflect/source.cjs");
+const { upgradeContents, upgradeSave } = require("./upgrade.cjs");
 
 /** The prefix of a room's claim name. The room id follows it. */
 const PREFIX = "room:";
@@ -15,7 +16,7 @@ const SUMMARY = /^([0-9a-f]{16})([0-9a-f]{16})(open|full)$/;
 const SUMMARY_LENGTH = 36;
 
 /**
- * A saved room. The fields from `family` on are missing in saves of quorate 0.3.
+ * A saved room. `upgrade.cjs` converts those of earlier releases to this form.
  *
  * @typedef {object} Saved
  * @property {string} name
@@ -23,8 +24,7 @@ const SUMMARY_LENGTH = 36;
  * @property {Uint8Array} [copies] what the clients have of the state; valid only if `isPlanned`
  * @property {Array<[string, Uint8Array[]]>} [unsent] in the last save of a move, each player's messages that were held
  * @property {boolean} isPlanned whether the room was paused for this save, so that no client has seen newer state
- * @property {number} failures how many consecutive owners have failed to restore the room; up to quorate 0.6, also
- *   those that have crashed
+ * @property {number} failures how many consecutive owners have failed to restore the room
  * @property {number} nextId
  * @property {number} elapsed
  * @property {import("../players/seats.cjs").SavedSeats} seats
@@ -35,24 +35,25 @@ const SUMMARY_LENGTH = 36;
  * @property {unknown} [state] the typed state, in a save without `contents`
  * @property {unknown} [cached] what `onCacheRoom` returned
  * @property {string} [namespace] the tag of the game's database and key prefix, unless these are the default
- * @property {string} [family]
- * @property {string} [kind]
- * @property {boolean} [hasRestoreHook] whether the room had `onRestoreRoom`; missing before quorate 0.5
+ * @property {string} family
+ * @property {string} kind
+ * @property {boolean} [hasOnlyState] whether the room's other fields and its timers were left out, even without hooks
+ * @property {boolean} [hasRestoreHook] in a save without `contents`, whether the room had `onRestoreRoom`
  * @property {string} [shape] the description of the schema
  * @property {Buffer} [contents] the room's serialized object graph, which only the next owner decodes
  * @property {Record<string, any>} [settings]
- * @property {import("../tasks/clocks.cjs").Readings} [clocks] missing up to quorate 0.5
+ * @property {import("../tasks/clocks.cjs").Readings} [clocks]
  * @property {string[]} [timedMethods] beside `timers`, the methods for which the room has ever had one
  * @property {Array<[any[], string, any[], unknown]>} [timers] the timers from `after` and `every`, in a save without
  *   `contents`
  * @property {string} [underWay] an async call that had not ended
  * @property {string} [lacks] why the room cannot be restored; such a save has only a name and options beside this
  * @property {string} [setAsideFor] beside `lacks`, the fault for which the room is set aside
- * @property {Owner} [owner] missing in the last save of a move, and up to quorate 0.5
- * @property {import("../tasks/inbox.cjs").Tail} [tail] if the room was released without a successor; missing up to quorate 0.6
- * @property {boolean} [isOpen] whether the room was unlocked, as even a full one can be; missing up to quorate 0.6
- * @property {number} [tickedAt] the Unix time of `elapsed`; missing up to quorate 0.6
- * @property {import("../delivery/delivery.cjs").SavedDelivery} [delivery] missing up to quorate 0.6
+ * @property {Owner} [owner] missing in the last save of a move
+ * @property {import("../tasks/inbox.cjs").Tail} [tail] if the room was released without a successor
+ * @property {boolean} [isOpen] whether the room was unlocked, as even a full one can be
+ * @property {number} [tickedAt] the Unix time of `elapsed`
+ * @property {import("../delivery/delivery.cjs").SavedDelivery} [delivery]
  * @property {object[]} [deepParts] must precede the data that it is a part of; see `cloned-data.cjs`
  * @property {Array<[object, object]>} [prototypes] objects outside `contents`, each with the data that is its prototype
  * @property {string} [heir] the process to which the room is being handed
@@ -105,11 +106,14 @@ function unpack(bytes) {
   try {
     const saved = bytes && deserialize(bytes.subarray(MARK_LENGTH));
     for (const [object, prototype] of saved?.prototypes ?? []) Object.setPrototypeOf(object, prototype);
-    return bytes && typeof saved?.name === "string" ? { kind: markOf(bytes), family: markOf(bytes), ...saved } : undefined;
+    return bytes && typeof saved?.name === "string" ? upgradeSave(saved, markOf(bytes)) : undefined;
   } catch {
     return undefined;
   }
 }
+
+/** Decodes the `contents` of a save. @param {Buffer} bytes */
+const unpackContents = (bytes) => upgradeContents(deserialize(bytes));
 
 module.exports = {
   PREFIX,
@@ -121,4 +125,5 @@ module.exports = {
   pack,
   summaryOf,
   unpack,
+  unpackContents,
 };

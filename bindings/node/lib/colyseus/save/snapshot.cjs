@@ -8,9 +8,9 @@
 // Invariant: `capture` returns a complete save or throws.
 "use strict";
 
-const { deserialize } = require("node:v8");
 const { ADVICE } = require("../../process/bundle.cjs");
 const { IS_BUNDLED } = require("../../location.cjs");
+const { unpackContents } = require("./format.cjs");
 const { refuseMisfit } = require("./migration.cjs");
 const { Obstacle } = require("./obstacle.cjs");
 const { fittingReservations, prepare, prepareAndPack } = require("./plain-parts.cjs");
@@ -226,7 +226,7 @@ function keepPrimitives({ room, internals }) {
 /** @param {Match} match @param {Saved} saved @param {number} gap @param {number} idleMs */
 function restoreState(match, saved, gap, idleMs) {
   const { room, shape, activity } = match;
-  if (!match.hasCacheHooks && !saved.family)
+  if (!match.hasCacheHooks && saved.hasOnlyState)
     warnOnce(
       "QUORATE_OLD_SAVE",
       `rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`,
@@ -278,10 +278,9 @@ async function restore(match, saved, idleMs) {
       "it was saved for onRestoreRoom, which the next release lacks. Keep the hooks, or let its match finish",
     );
   const gap = saved.isPlanned ? 0 : GAP;
-  const contents = saved.contents && deserialize(saved.contents);
+  const contents = saved.contents && unpackContents(saved.contents);
   room.clock.elapsedTime = saved.elapsed + idleMs;
-  const tickedAt = saved.tickedAt ?? saved.clocks?.at;
-  if (tickedAt && internals.sendsTime(room)) room.clock.currentTime = tickedAt + idleMs;
+  if (saved.tickedAt && internals.sendsTime(room)) room.clock.currentTime = saved.tickedAt + idleMs;
   match.activity.clocks.restore(saved.clocks, idleMs, contents?.graph.classes);
   if (!saved.clocks)
     warnOnce(

@@ -35,12 +35,12 @@ const BLANK = Buffer.of(7);
  */
 /** @typedef {{ client?: Client, bytes?: Buffer, ticket?: Ticket, task?: Task, words?: any[], run?: () => void }} Held */
 /**
- * What the previous owner received after its last save. The optional fields are missing up to quorate 0.6.
+ * What the previous owner received after its last save.
  *
  * @typedef {object} Tail
  * @property {Array<[string, Buffer, Ticket?]>} messages those of clients, each with its session id
  * @property {Array<[string, string]>} published
- * @property {Array<[string, number]>} [leaves] the session id and close code of each player that has left
+ * @property {Array<[string, number]>} leaves the session id and close code of each player that has left
  * @property {Record<string, import("../state/client-copies.cjs").Receipt>} [receipts]
  */
 
@@ -199,7 +199,7 @@ class Inbox {
    * Returns the buffered messages to pass to the next owner. Requests and inputs are omitted, because a stock client
    * abandons them when its connection closes.
    *
-   * @returns {Tail}
+   * @returns {Pick<Tail, "messages" | "published">}
    */
   tail() {
     const { ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM } = this.activity.internals.core.Protocol;

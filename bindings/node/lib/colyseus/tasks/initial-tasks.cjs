@@ -36,8 +36,8 @@ const SHORT_PERIOD_MS = 1_000;
 const isTimer = ({ type }) => type.endsWith("timer");
 
 /**
- * Gives each task a key that is the same in every process running the same release of the game. The keys are
- * compatible with those of quorate 0.4.
+ * Gives each task a key that is the same in every process running the same release of the game. Stored saves
+ * have these keys, so their form must not change.
  *
  * @param {Task[]} tasks
  */

@@ -36,7 +36,7 @@ const FACTS_BYTES_MAX = 64 * 1024 * 1024;
  * @property {string[]} tags the hashes of its strings that are single words, such as the names of phases and the ids
  *   of items
  * @property {Array<[use: string, tags: string[]]>} [tagsByUse] those tags by the hash of the field or constant that
- *   they are used with; missing up to quorate 0.5
+ *   they are used with; missing in saves up to quorate 0.5
  * @property {string[]} places the names of its functions and message handlers, as `placeOf` returns them
  * @property {string[]} forms the digests of its classes, functions and closures
  * @property {string[]} callbacks the digests or names of the callbacks that it passes to timers and listeners
@@ -168,7 +168,7 @@ class Facts {
     for (const [at, key] of keys.entries()) saved[key] = [...new Set([...saved[key], ...found[at]])].sort();
     for (const key of /** @type {const} */ (["joined", "tags"])) saved[key] = [...new Set(saved[key])].sort();
     this.written = new Set(saved.written);
-    // The digest covers only what quorate 0.5 had, so that an upgrade of quorate does not look like a new release.
+    // Stored saves have this digest. If it covered more, an upgrade of quorate would look like a new release of the game.
     this.digest = digestOf(JSON.stringify(saved));
     saved.tagsByUse = Array.from(this.#tagsByUse, ([use, tags]) => [tagOf(use), [...new Set(tags)]]);
     this.bytes = deflateRawSync(JSON.stringify(saved));

@@ -20,11 +20,10 @@ const FRAMEWORK = /^(@colyseus\/(core|schema)|colyseus|quorate|node)$/;
  * @typedef {{ home: Home, text?: string }} Field
  */
 /**
- * What a save says about a class. quorate 0.4 writes only `declared`.
+ * What a save says about a class. Saves of quorate 0.4 have only `declared`.
  *
  * @typedef {object} SavedFields
- * @property {string[]} declared the fields of a new instance, and then the variables that its constructor sets, which
- *   quorate 0.4 takes for fields
+ * @property {string[]} declared the fields of a new instance, and then the variables that its constructor sets
  * @property {number} [fieldCount] how many entries at the start of `declared` are fields
  * @property {string[]} [later] the fields that only the game's methods set
  * @property {Array<[name: string, version: string]>} [libraries] the packages that define the class and its parents

@@ -4,8 +4,8 @@
 // The names depend on traversal order, and are valid only within one build. For another build, `identity.cjs` finds a
 // value from the `Route`s recorded here.
 //
-// Invariant: the index is built before the first room, and the same code gives the same names and digest as in quorate
-// 0.4.
+// Invariant: the index is built before the first room, and the same code gives the same names and digest in every
+// release of quorate, because stored saves have them.
 "use strict";
 
 const { EventEmitter } = require("node:events");
@@ -272,8 +272,7 @@ class Program {
     if (isOpen && this.isRoomData(value)) return;
     if (isOpen && typeof value === "function" && textOf(value).startsWith("class") && typeof value.name === "string")
       wish = value.name || wish;
-    // Append a digest of the property names to a short, possibly minified name. Saves of quorate 0.4 use the same
-    // scheme.
+    // Append a digest of the property names to a short, possibly minified name.
     if (
       isOpen &&
       wish.length <= 2 &&
@@ -343,7 +342,7 @@ class Program {
   /** @param {Function} code @param {string} name @param {Function} Class */
   #searchText(code, name, Class) {
     if (this.homes.size >= FUNCTIONS_MAX) return;
-    // The game's own packages are never cut off. They count, so that libraries are cut off where quorate 0.6 does it.
+    // The game's own packages are never cut off. They count all the same, or the digest in stored saves would change.
     const source = packageOfFile(this.#fileOf(code));
     if (source && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX && !source.isOfGame) return;
     const home = new Home(code, name, Class, this);

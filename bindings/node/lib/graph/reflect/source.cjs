@@ -26,8 +26,8 @@ const isNative = (text) => /\{\s*\[native code\]\s*\}$/.test(text.slice(-40));
 
 /**
  * Returns the identifier-like words that do not follow a dot: a cheap superset of the variables in `text`. They decide
- * which values `program.cjs` indexes, and so affect its digest. Changing the result would make saves of quorate 0.4
- * look like they came from other game code.
+ * which values `program.cjs` indexes, and so affect its digest. Changing the result would make stored saves look
+ * like they came from other game code.
  *
  * @param {string} text
  * @returns {Set<string>}
