@@ -84,7 +84,7 @@ class Identities {
 
   /** Returns the file in which a function is written, or that of the first code that uses a constant. @param {any} value */
   #fileOf(value) {
-    // It stands for a function of Node.js 22, so its own file must not count against a match there.
+    // In saves from Node.js 22 it is a function of Node.js, so its own file must not count against a match.
     if (value === onceWrapper) return ".";
     const user = this.program.routes.get(value)?.find((route) => route.user)?.user;
     const script = typeof value === "function" ? scriptOf(firstScopesOf(value).location?.scriptId ?? "") : user?.script;

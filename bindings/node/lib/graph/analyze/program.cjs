@@ -13,7 +13,7 @@ const { types } = require("node:util");
 const { inspectAll } = require("../reflect/declarations.cjs");
 const { Home } = require("../reflect/home.cjs");
 const { firstScopesOf, scopeWith, scopesOf, scriptOf } = require("../../internals/node/inspector.cjs");
-const { onceTarget } = require("../../internals/node/once.cjs");
+const { onceWrapper } = require("../../internals/node/once.cjs");
 const { packageOfFile } = require("../reflect/packages.cjs");
 const { digestOf, isNative, methodsOf, textOf } = require("../reflect/source.cjs");
 const { StartValues } = require("../reflect/start-values.cjs");
@@ -160,7 +160,7 @@ class Program {
     for (const [name, method] of methodsOf(console)) this.#name(method, `console.${name}`, "");
     for (const symbol of [Symbol.iterator, Symbol.toStringTag, ...Object.getOwnPropertySymbols(new EventEmitter())])
       this.#name(symbol, String(symbol), "");
-    this.#name(onceTarget(), "global once", "");
+    this.#name(onceWrapper, "global once", "");
     for (const [value, role] of this.names) this.#route(value, { role });
     for (const [name, value, role = name] of roots) this.#add(value, name, "", 1, { role });
     for (const search of this.#queue) {

@@ -47,8 +47,9 @@ const bounds = new WeakMap();
  */
 function boundOf(callback) {
   if (bounds.has(callback)) return bounds.get(callback);
-  if (looksLikeOnce(callback)) inspectOnce([callback]);
-  else bounds.set(callback, isNative(textOf(callback)) ? (partsOfBound(callback) ?? []) : undefined);
+  if (isNative(textOf(callback))) bounds.set(callback, partsOfBound(callback) ?? []);
+  else if (looksLikeOnce(callback)) inspectOnce([callback]);
+  else bounds.set(callback, undefined);
   return bounds.get(callback);
 }
 

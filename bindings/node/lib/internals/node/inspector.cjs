@@ -57,10 +57,7 @@ function canInspect() {
 function lackOfInspector() {
   const hooks = "onCacheRoom and onRestoreRoom";
   if (!Reflect.get(process, "permission")) return ["this runtime has no node:inspector", `Give the room ${hooks}`];
-  const remedy = process.allowedNodeEnvironmentFlags.has("--allow-inspector")
-    ? "Start Node.js with --allow-inspector"
-    : "Use a later Node.js with --allow-inspector";
-  return ["--permission forbids node:inspector", `${remedy}, or give the room ${hooks}`];
+  return ["--permission forbids node:inspector", `Start Node.js with --allow-inspector, or give the room ${hooks}`];
 }
 
 /** Returns the inspector's id for each object. @param {object[]} objects @returns {string[]} */

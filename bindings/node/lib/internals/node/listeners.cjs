@@ -1,7 +1,7 @@
 // The counter that Node.js keeps on an emitter's list of the listeners of one event.
 //
 // It counts the running calls of `emit`, during which the list is copied before a change. Without it, a listener that
-// removes itself makes `emit` skip the next. Node.js 22 has no counter, so a save leaves it out and a restore adds it.
+// removes itself makes `emit` skip the next. A save leaves it out, and a restore adds it.
 "use strict";
 
 const { EventEmitter } = require("node:events");

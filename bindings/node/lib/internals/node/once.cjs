@@ -1,11 +1,11 @@
 // Reads the wrapper that `EventEmitter.once` puts around a listener.
 //
-// In Node.js 22 it is a function that is bound to a record of its state, and in Node.js 26 it is a closure. A save has
-// the bound form on every version, so that each can restore the saves of the others.
+// The wrapper is a closure. A save has it as `onceWrapper`, bound to a record of its state. That is the form of
+// Node.js 22, which stored saves have.
 "use strict";
 
 const { EventEmitter } = require("node:events");
-const { partsOfBound, scopesOfEach } = require("./inspector.cjs");
+const { scopesOfEach } = require("./inspector.cjs");
 
 /** @typedef {{ fired: boolean, wrapFn: any, target: EventEmitter, type: string | symbol, listener: Function }} State */
 
@@ -13,7 +13,6 @@ const VARIABLES = ["fired", "wrapper", "target", "type", "listener"];
 const { toString } = Function.prototype;
 const [SAMPLE] = new EventEmitter().once("", () => {}).rawListeners("");
 const SAMPLE_TEXT = toString.call(SAMPLE);
-const IS_BOUND = SAMPLE.name.startsWith("bound ");
 
 // Saves name a task by its function. A minifier keeps the name of a method.
 const { onceWrapper } = {
@@ -26,18 +25,15 @@ const { onceWrapper } = {
   },
 };
 
-/** Returns the function that a wrapper in the bound form calls. @returns {Function} */
-const onceTarget = () => (IS_BOUND && partsOfBound(SAMPLE)?.[0]) || onceWrapper;
-
-/** Returns whether a function has the code of a wrapper that is a closure. @param {Function} callback */
-const looksLikeOnce = (callback) => !IS_BOUND && toString.call(callback) === SAMPLE_TEXT;
+/** Returns whether a function has the code of a wrapper. @param {Function} callback */
+const looksLikeOnce = (callback) => toString.call(callback) === SAMPLE_TEXT;
 
 /** @type {string | undefined} */
 let scriptId;
 
 /**
  * Returns a copy of the state of each such closure, or undefined for one that Node.js has not made or that has other
- * variables. The order of the fields is that of Node.js 22.
+ * variables. The order of the fields is that of stored saves.
  *
  * @param {Function[]} callbacks
  * @returns {Array<State | undefined>}
@@ -52,7 +48,7 @@ function statesOfEach(callbacks) {
   });
 }
 
-/** Returns whether the wrappers of this runtime have one of the two forms. */
-const canReadOnce = () => IS_BOUND || statesOfEach([SAMPLE])[0] !== undefined;
+/** Returns whether the wrappers of this runtime have the known variables. */
+const canReadOnce = () => statesOfEach([SAMPLE])[0] !== undefined;
 
-module.exports = { canReadOnce, looksLikeOnce, onceTarget, onceWrapper, statesOfEach };
+module.exports = { canReadOnce, looksLikeOnce, onceWrapper, statesOfEach };

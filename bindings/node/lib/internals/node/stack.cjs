@@ -39,7 +39,7 @@ function traceBelow(callee, frames = FRAMES) {
 /** @param {Trace} trace @returns {NodeJS.CallSite[]} */
 const framesIn = (trace) => withFrames(() => (Array.isArray(trace.stack) ? trace.stack : []));
 
-/** Whether V8 formats a stack trace on first access. Older versions format it when it is captured. */
+/** Whether a stack trace is formatted on first access, as in Node.js. Other runtimes may format it when it is captured. */
 const READS_LATE = framesIn(traceBelow(traceBelow)).length > 0;
 
 /** @param {Function} callee */

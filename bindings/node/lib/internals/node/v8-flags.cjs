@@ -4,8 +4,8 @@
 const v8 = require("node:v8");
 const { isMainThread } = require("node:worker_threads");
 
-/** Those of Node.js 20, 22, 24 and 26. An intrinsic aborts the process on an argument that its version does not expect. */
-const TESTED_V8 = /^(11\.3|12\.4|13\.6|14\.6)\./;
+/** That of Node.js 26. An intrinsic aborts the process on an argument that its version does not expect. */
+const TESTED_V8 = /^14\.6\./;
 
 function maySetFlags() {
   const { bun, deno, electron, v8: version } = process.versions;
