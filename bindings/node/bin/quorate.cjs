@@ -40,12 +40,8 @@ function environment([command, ...flags]) {
 
 /** @returns {number} the exit code */
 function runInAddon() {
-  /** @type {{ runCommandLine?: (words: string[], variables: string[][]) => number }} */
+  /** @type {{ runCommandLine: (words: string[], variables: string[][]) => number }} */
   const addon = require("../lib/native.cjs");
-  if (!addon.runCommandLine)
-    throw new Error(
-      `these commands need the addon for ${require("../lib/platform.cjs").platform}, which is not installed`,
-    );
   // On a signal, `chaos` stops the processes that it has started. Node.js would exit before that by default, so install
   // empty handlers.
   if (process.argv[2] === "chaos") for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => {});

@@ -1,17 +1,17 @@
 // Finds the addon: in this package, in the package of this platform, or beside a bundle.
 // Owns: the names of its file and package, which are those of @napi-rs/cli, and what happens without it. Does not own: the building.
-// Invariant: where an addon could run, no node starts without it, because each process would silently be a cluster of its own.
+// Invariant: no node starts without the addon, because each process would silently be a cluster of its own.
 "use strict";
 
 const { ADVICE } = require("./process/bundle.cjs");
 const { existsSync } = require("node:fs");
 const { basename, dirname, join } = require("node:path");
-const { localNode } = require("./local/node.cjs");
+const { QuorateError } = require("./error.cjs");
 const { platform } = require("./platform.cjs");
 const { warn } = require("./warnings.cjs");
 
-/** The platforms that need an addon. On Windows and on all others, a node of this process alone stands in. */
-const NEEDS_ADDON = /^(linux|darwin)-(x64|arm64)\b/;
+/** The platforms whose addon is published as a package. */
+const PUBLISHED = /^(linux|darwin|win32)-(x64|arm64)\b/;
 
 const [name, file] = [`quorate-${platform}`, `quorate.${platform}.node`];
 const own = typeof __filename === "string" ? __filename : (process.argv[1] ?? ".");
@@ -33,24 +33,26 @@ function find() {
   return files.find(existsSync) ?? resolve(name);
 }
 
-/** A class of nodes that cannot be made. An import alone does not fail. */
-function missingNode() {
-  const remedy = isBundled
-    ? `${ADVICE}. Or copy ${file} beside the bundle`
-    : `Install the tarball that \`npm run pack\` makes on this platform, or the package ${name}`;
-  return class NativeNode {
-    constructor() {
-      throw new Error(`CONFIG the addon of quorate for ${platform} is missing. ${remedy}`);
-    }
-  };
+/** Returns how to get the addon. */
+function remedyIfMissing() {
+  if (isBundled) return `${ADVICE}. Or copy ${file} beside the bundle`;
+  const build = "Install the tarball that `npm run pack` makes on this platform";
+  return PUBLISHED.test(platform) ? `${build}, or the package ${name}` : build;
+}
+
+/** Returns the exports that can be called without a node, each of which throws. An import alone does not fail. */
+function missingAddon() {
+  function fail() {
+    throw new QuorateError("CONFIG", `the addon of quorate for ${platform} is missing. ${remedyIfMissing()}`);
+  }
+  return { NativeNode: fail, gracePeriodMs: fail, runCommandLine: fail };
 }
 
 function load() {
   const forced = process.env.NAPI_RS_NATIVE_LIBRARY_PATH;
   if (forced) return require(forced);
   const found = find();
-  if (!found && NEEDS_ADDON.test(platform)) return { NativeNode: missingNode() };
-  if (!found) return { NativeNode: localNode(`quorate has no addon for ${platform} here, as the package ${name} is not installed`) };
+  if (!found) return missingAddon();
   try {
     return require(found);
   } catch (cause) {
