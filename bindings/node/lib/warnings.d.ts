@@ -37,11 +37,6 @@ export type WarningCode =
    */
   | "QUORATE_LATE_VARIABLE"
   /**
-   * The addon is missing, so the process shares nothing with others. Install it for your platform, or run one process.
-   * With `NODE_ENV=production`, a node without `alone: true` throws instead.
-   */
-  | "QUORATE_NO_ADDON"
-  /**
    * Two games seem to share a fleet. Give each its own `cluster`. If they belong together, give them the same room
    * types.
    */

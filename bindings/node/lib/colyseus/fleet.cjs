@@ -15,7 +15,6 @@ const { QuorateError } = require("../error.cjs");
 const { checkTransport } = require("../internals/colyseus/check.cjs");
 const { copyStateFrames } = require("../internals/colyseus/state-frames.cjs");
 const { Health } = require("../hosting/health.cjs");
-const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
 const { ServerReport } = require("../hosting/server-report.cjs");
 const { shutdown } = require("../process/shutdown.cjs");
@@ -97,7 +96,7 @@ class Fleet {
   matches = new Map();
   /** @type {Map<string, import("./move/arrival.cjs").Arrival>} */
   arrivals = new Map();
-  #nodeId = Promise.resolve(LOCAL);
+  #nodeId = Promise.resolve("");
   /** Returns the id of this process' node, which each start of the server reads anew. */
   nodeId = () => this.#nodeId;
   /**

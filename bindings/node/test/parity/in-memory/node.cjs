@@ -7,7 +7,7 @@
 const { Claims, refuseDurability } = require("./claims.cjs");
 const { Keyspace, OK, refused } = require("./keyspace.cjs");
 const { CALLS } = require("./rooms.cjs");
-const { warn } = require("../warnings.cjs");
+const { warn } = require("../../../lib/warnings.cjs");
 
 /** The kinds of items, as `src/port.rs` numbers them. */
 const [ANSWER, FAILURE, MESSAGE, REQUEST] = [0, 1, 2, 5];
