@@ -161,7 +161,7 @@ function attach(server, options) {
   if (unknown) throw new QuorateError("CONFIG", `attach() has no option ${unknown}; it has passSockets`);
   if (typeof passSockets !== "boolean") throw new QuorateError("CONFIG", "passSockets must be true or false");
   const { fleet, nsp } = adapterOf(server);
-  if (fleet.hasCluster) fleet.router ??= new Router(fleet, nsp.server, passSockets);
+  fleet.router ??= new Router(fleet, nsp.server, passSockets);
   fleet.hosting ??= new Hosting(fleet, nsp.server);
 }
 

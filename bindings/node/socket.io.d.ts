@@ -110,8 +110,7 @@ export interface AdapterSettings {
  *
  * With Socket.IO's option `connectionStateRecovery`, a client can reconnect to any process, and receives each missed
  * packet once. Packets that are volatile or local, or that ask for an acknowledgement, are not sent again. You can roll
- * the option out one process at a time. It needs the package's native addon, and broadcasts then need a majority of the
- * voters.
+ * the option out one process at a time. Broadcasts then need a majority of the voters.
  *
  * For this, the adapter keeps a log of recent packets and each socket's session in the cluster, which has these costs:
  *

@@ -75,7 +75,7 @@ class ClusterDriver {
   constructor(presence) {
     this.handle = presence?.handle ?? openWith(presence);
     if (this.handle.shared) noteDriver(this.handle);
-    this.handle.shared?.starting?.noteDriver?.();
+    this.handle.shared?.starting.noteDriver();
     this.booted = false;
     this.unresponsive = new Unresponsive(this.handle.shared);
     /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
@@ -85,7 +85,7 @@ class ClusterDriver {
   /** Resolves when the node is in sync. Colyseus 0.15 and 0.16 know no `boot`: there the first calls wait instead. */
   async boot() {
     // A second call is the game's own, which needs the cluster.
-    if (this.booted) this.handle.shared?.servers?.noteCall();
+    if (this.booted) this.handle.shared?.servers.noteCall();
     this.booted = true;
     meetColyseus();
     const { starting } = this.handle.shared ?? {};
@@ -94,8 +94,8 @@ class ClusterDriver {
     const isForServer = isCalledByServer();
     if (this.handle.shared?.isGone || this.handle.isMarked) await this.handle.rejoin();
     // Colyseus calls this as soon as a server is defined, whether or not it will ever listen.
-    const ready = this.handle.shared?.servers?.inBackground(() => this.handle.ready()) ?? this.handle.ready();
-    const booted = (this.handle.shared?.awaitBoot?.(ready) ?? ready).catch((error) => {
+    const ready = this.handle.shared?.servers.inBackground(() => this.handle.ready()) ?? this.handle.ready();
+    const booted = (this.handle.shared?.awaitBoot(ready) ?? ready).catch((error) => {
       if (!isForServer || this.handle.shared?.isAbandoned) throw error;
       // A server does not pass this error on to `listen`. That gets it from the matchmaker, or else from its first call.
       if (matchMaker) failBoot(matchMaker, error);

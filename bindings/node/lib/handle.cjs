@@ -249,7 +249,7 @@ class Handle {
   /** Lets the driver's writes and the saves of claims share one log entry, until all pending promise callbacks have run. */
   batchWithSaves() {
     const [{ shared }, queue] = [this, this.driverQueue()];
-    if (shared.batchQueue || !queue.beginTurn) return;
+    if (shared.batchQueue) return;
     (shared.batchQueue = queue).beginTurn();
     const end = () => {
       shared.batchQueue = undefined;

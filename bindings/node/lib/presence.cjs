@@ -223,7 +223,7 @@ class ClusterPresence extends Leaderboard {
     if (refused) return refused;
     if (key === ROOM_COUNTS) this.roomCounts.forget();
     // Colyseus 0.15 resets a count in each `define`, and does not wait for that. The server may be far from listening.
-    const firstCall = this.handle.shared.servers?.firstCall;
+    const firstCall = this.handle.shared.servers.firstCall;
     if (firstCall && String(key).startsWith("c:") && isCalledByColyseus()) return firstCall.then(() => this.del(key));
     return settled(this.handle, ["DEL", key]);
   }
@@ -244,7 +244,7 @@ class ClusterPresence extends Leaderboard {
     const refused = refusal("srem", arguments, 2);
     if (refused) return refused;
     // Colyseus begins its shutdown with this call, and never exits if it fails. A process that has not booted is not listed.
-    if (key === NODES) this.handle.shared.abandonBoot?.();
+    if (key === NODES) this.handle.shared.abandonBoot();
     if (key === NODES && this.handle.shared.isAbandoned) return Promise.resolve(0);
     return this.handle.command(["SREM", key, value]);
   }
@@ -326,7 +326,7 @@ class ClusterPresence extends Leaderboard {
       this.roomCounts.withdraw(() => this.hdel(key, field).catch(warnOfWrite));
       this.handle.shared.beginDrain(field);
     }
-    if (key === ROOM_COUNTS) this.handle.shared.abandonBoot?.();
+    if (key === ROOM_COUNTS) this.handle.shared.abandonBoot();
     if (key === ROOM_COUNTS && this.handle.shared.isAbandoned) return false;
     const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
     if (key !== ROOM_COUNTS) return written;

@@ -172,11 +172,11 @@ class Shared {
     const isStarting = this.starting.decide();
     this.servers.restart();
     this.variables = new FleetVariables();
-    this.native.begin?.(JSON.stringify({ ...context(given), isStarting }));
+    this.native.begin(JSON.stringify({ ...context(given), isStarting }));
     // A replaced node has left by now.
     this.unwatchExit();
     this.endExitWatch = this.native.isShared ? shutdown.leaveAtExit(this.native) : undefined;
-    if (this.native.isShared === false && !given.alone) this.endFlushWatch = shutdown.flushAtExit?.(this.native);
+    if (!this.native.isShared && !given.alone) this.endFlushWatch = shutdown.flushAtExit?.(this.native);
     this.updateHold();
     removeAtExit(this.native.testFolder);
     Aside.of(this).reset();
@@ -205,7 +205,7 @@ class Shared {
     if (!name) return undefined;
     const given = JSON.parse(this.options);
     const found = context(given);
-    if (!(this.native.isMisplaced?.(JSON.stringify(found)) ?? !given.alone)) return undefined;
+    if (!this.native.isMisplaced(JSON.stringify(found))) return undefined;
     const text = `${name} was set or changed after this process had begun to use its node, which cannot follow it. Set it before the node is created: for example, make \`import "dotenv/config"\` the first import`;
     let error = new QuorateError("CONFIG", text);
     try {
@@ -231,7 +231,7 @@ class Shared {
     this.onReplaced = (old) => old === native && old.take().some((kind, at) => at % 3 === 0 && kind <= FAILURE) && hasLeft();
     this.restart();
     clearInterval(hold);
-    native.cancelStart?.();
+    native.cancelStart();
     native.leave(this.next(), false);
   }
 
@@ -454,7 +454,7 @@ class Shared {
       // `left` is not set yet, and the calls of a leave must not replace the node.
       this.variables = undefined;
       this.forget();
-      this.native.cancelStart?.();
+      this.native.cancelStart();
       await this.servers.inBackground(() => this.settle([...this.handles]));
       const endHandOver = shutdown.beginHandOver();
       let hasStarted = false;

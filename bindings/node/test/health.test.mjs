@@ -7,7 +7,7 @@ import { Health } from "../lib/hosting/health.cjs";
 
 /** Serves the route for a node whose health is `ask()`. Returns a function that makes a request. */
 async function serve(t, ask) {
-  const handle = { shared: { ask, native: { connect() {}, health() {} } } };
+  const handle = { shared: { ask, native: { health() {} } } };
   const http = createServer((_, response) => response.end("game")).listen(0, "127.0.0.1");
   t.after(() => http.close().closeAllConnections());
   new Health(handle, () => "ready").serveOn(http);

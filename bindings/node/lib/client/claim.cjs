@@ -21,8 +21,7 @@ function data(what, value) {
 }
 
 /**
- * Calls an asynchronous method of the native addon. Rejects if the method is missing, as those for byte streams are in
- * the fallback for platforms without an addon.
+ * Calls an asynchronous method of the native addon.
  *
  * @param {any} shared
  * @param {string} method
@@ -30,8 +29,6 @@ function data(what, value) {
  * @returns {Promise<any>}
  */
 function ask(shared, method, ...words) {
-  if (!shared.native[method])
-    return Promise.reject(new QuorateError("ERR", "byte streams need the addon, which this platform lacks"));
   return shared.ask((/** @type {number} */ call) => shared.native[method](call, ...words));
 }
 
@@ -242,11 +239,7 @@ async function follow(shared, method, name, listener, ...options) {
  * @returns {Promise<Array<[boolean, Buffer | null]>>}
  */
 function survey(shared, names, tailLength) {
-  if (shared.native.survey) return ask(shared, "survey", names, tailLength);
-  // The in-memory fallback has no batched `survey`. Its reads are cheap, so look each name up separately.
-  return Promise.all(
-    names.map((name) => Promise.all([ask(shared, "owner", name).then(Boolean), ask(shared, "saved", name)])),
-  );
+  return ask(shared, "survey", names, tailLength);
 }
 
 limitArguments(Claim.prototype, { save: 2, release: 1, finish: 0 });

@@ -3,8 +3,6 @@
 // Invariant: the addon is asked for changes only when the reader has taken all earlier ones, so nothing piles up here.
 "use strict";
 
-const { QuorateError } = require("../error.cjs");
-
 /** @typedef {string | Buffer} Word */
 /** @typedef {import("../../index").Change<Word>} Change */
 
@@ -30,7 +28,6 @@ function decode([field, value]) {
 function followKey(shared, key, { buffers, signal }) {
   if (signal !== undefined && typeof signal?.addEventListener !== "function")
     throw new TypeError("signal must be an AbortSignal");
-  if (!shared.native.follow) throw new QuorateError("ERR", "follow needs the addon, which this platform lacks");
   /** @type {{ read(call: number): void, close(): void } | undefined} */
   let native;
   let isClosed = false;

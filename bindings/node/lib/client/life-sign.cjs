@@ -115,14 +115,12 @@ async function readSign(sign) {
 const isStalled = (state) => state === "blocked" || state === "stopped" || state === "waking";
 
 /**
- * Opens a sign for this process. There is none without the addon, or if the node's address belongs to another machine,
- * as behind a NAT.
+ * Opens a sign for this process. There is none if the node's address belongs to another machine, as behind a NAT.
  *
  * @param {any} shared
  * @returns {Promise<{ sign: Sign | undefined, close: () => void }>}
  */
 async function openSign(shared) {
-  if (!shared.native.openSign) return { sign: undefined, close() {} };
   const { native } = shared;
   const number = shared.next();
   const close = () => native.endRespond(number);

@@ -70,8 +70,6 @@ class Ports {
 
   /** @param {Shared} shared @param {{ db: number, keyPrefix: string }} namespace that of the owner of these ports */
   constructor(shared, namespace) {
-    if (!shared.native.httpGet)
-      throw new QuorateError("CONFIG", "ports need the addon, and there is none for this platform");
     this.#shared = shared;
     this.#namespace = namespace;
   }

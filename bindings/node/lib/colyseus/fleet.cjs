@@ -16,7 +16,6 @@ const { checkTransport } = require("../internals/colyseus/check.cjs");
 const { copyStateFrames } = require("../internals/colyseus/state-frames.cjs");
 const { Health } = require("../hosting/health.cjs");
 const { Node } = require("../node.cjs");
-const { ServerReport } = require("../hosting/server-report.cjs");
 const { shutdown } = require("../process/shutdown.cjs");
 const { outside } = require("./tasks/scopes.cjs");
 const { guardJoins } = require("./matchmaker/joins.cjs");
@@ -96,6 +95,7 @@ class Fleet {
   matches = new Map();
   /** @type {Map<string, import("./move/arrival.cjs").Arrival>} */
   arrivals = new Map();
+  /** Empty until the server listens. */
   #nodeId = Promise.resolve("");
   /** Returns the id of this process' node, which each start of the server reads anew. */
   nodeId = () => this.#nodeId;
@@ -139,14 +139,13 @@ class Fleet {
     /** That of the listings. A room never moves to a process with another. @type {import("../namespace.cjs").Namespace} */
     this.namespace = driver.handle.namespace;
     this.takesRooms = !isStandaloneMatchMaker;
-    /** False on platforms without the native addon, where the node cannot reach other processes. */
-    this.hasCluster = "connect" in presence.handle.shared.native;
     /** @type {import("../../index.js").Node} */
     this.node = /** @type {any} */ (new Node(presence));
     /** @type {any} */ (this.node).handle.isInternal = true;
     this.aside = Aside.of(presence.handle.shared);
-    const servers = ServerReport.of(presence.handle.shared);
-    presence.handle.shared.starting?.manage();
+    /** @type {import("../hosting/server-report.cjs").ServerReport} */
+    const servers = presence.handle.shared.servers;
+    presence.handle.shared.starting.manage();
     this.serverState = servers.add(() => outside(() => this.machinery?.beforeListen()));
     internals.onWaitForBoot(server, (isListen) => (isListen ? this.#prepareToListen() : servers.noteCall()));
     copyStateFrames(internals);
@@ -259,7 +258,7 @@ class Fleet {
       // The process is about to exit, and must not open its port.
       if (this.lifecycle.isLeaving && shutdown.hasSignal) await new Promise(() => {});
       this.serverState.noteListening();
-      await this.presence.handle.shared.starting?.finish();
+      await this.presence.handle.shared.starting.finish();
     }));
   }
 
@@ -318,17 +317,16 @@ class Fleet {
       this.lifecycle.reset();
       /** @type {any} */ (this.node).handle.isMarked = false;
     }
-    if (this.hasCluster)
-      this.#nodeId = this.presence.handle
-        .status({ withMembers: false })
-        .then((/** @type {any} */ status) => status.node.id);
+    this.#nodeId = this.presence.handle
+      .status({ withMembers: false })
+      .then((/** @type {any} */ status) => status.node.id);
     this.#nodeId.catch(() => {});
     const prepare = (/** @type {AbortSignal} */ cancelled) => outside(() => this.#stepAside(cancelled));
     this.#stops.push(outside(() => this.aside.join({ prepare, resume: () => this.#resume() })));
     // Machinery that is installed from now on is started in a step of its own.
     const { machinery } = this;
     await Promise.all([this.startService(() => this.peers.open()), machinery?.start()]);
-    if (this.hasCluster) this.#stops.push(...(await this.router.listen()));
+    this.#stops.push(...(await this.router.listen()));
     await Promise.all([this.startService(() => this.listings.listen()), this.startService(() => this.peers.listen())]);
     await this.processes.enter();
     await (machinery?.watch() ?? this.startService(() => this.#watchForSaves()));
@@ -424,7 +422,7 @@ class Fleet {
   async #leave(shutDown, exit) {
     const { lifecycle } = this;
     lifecycle.isLeaving = true;
-    if (lifecycle.hasCrashed) this.driver.handle.shared.abandonBoot?.();
+    if (lifecycle.hasCrashed) this.driver.handle.shared.abandonBoot();
     lifecycle.startDrain(this.settings, this.router.movableCount);
     this.processes.announce();
     // Stop listening, so that the load balancer sends new connections to other processes. Open connections are not

@@ -101,8 +101,8 @@ class Machinery {
     await this.#once("services", async () => {
       // The platform may stop the old process as soon as this one listens. That process must see a successor, or it
       // would release rooms that this release may be unable to restore.
-      if (fleet.hasCluster) await fleet.startService(() => acceptArrivals(node, lifecycle, newArrival, this.#ownsRoom));
-      if (fleet.hasCluster) await fleet.startService(() => offerSamples(node, fleet.matches, this.types));
+      await fleet.startService(() => acceptArrivals(node, lifecycle, newArrival, this.#ownsRoom));
+      await fleet.startService(() => offerSamples(node, fleet.matches, this.types));
     });
     if (fleet.takesRooms && fleet.hostsMovable) await this.#once("hosting", () => this.#prepareToHost());
     await this.#once("listeners", () => fleet.startService(() => this.lockedRooms.listen()));

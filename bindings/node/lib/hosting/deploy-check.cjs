@@ -41,7 +41,7 @@ const HAS_CHECKED = Symbol.for("quorate.hasCheckedDeploy");
  * @param {Setup} setup
  */
 function deployWarning(env, setup) {
-  return addon.deployWarning?.(entriesOf(env), JSON.stringify(setup)) ?? undefined;
+  return addon.deployWarning(entriesOf(env), JSON.stringify(setup)) ?? undefined;
 }
 
 /** Prints the warning for the node of `handle`, which must have started. Never rejects. @param {any} handle */
@@ -49,7 +49,7 @@ async function checkDeploy(handle) {
   const { env } = process;
   const { native, options } = handle.shared;
   const { alone, dataDir } = JSON.parse(options);
-  if (native.isShared === undefined || alone || testRun() || env.QUORATE_TEST_FLEET || env.QUORATE_TRIAL) return;
+  if (alone || testRun() || env.QUORATE_TEST_FLEET || env.QUORATE_TRIAL) return;
   if (Reflect.get(globalThis, HAS_CHECKED)) return;
   Reflect.set(globalThis, HAS_CHECKED, true);
   const setup = { isShared: native.isShared, hasStore: native.hasStore, hasDataDir: Boolean(dataDir) };

@@ -32,7 +32,6 @@ const BUSY_MAX_MS = 5_000;
 const TEXTS = {
   ready: "ready",
   joining: "not ready: joining the cluster",
-  halted: "not ready: the cluster is unavailable",
   leaving: "not ready: shutting down",
   aside: "not ready: another instance has taken over",
 };
@@ -70,8 +69,7 @@ class Health {
     const { shared } = this.#handle;
     if (Aside.of(shared).isAside) return TEXTS.aside;
     const ofServer = this.#serverState();
-    // On a platform without the addon, there is no cluster to wait for.
-    if (ofServer !== "ready" || !("connect" in shared.native)) return TEXTS[ofServer];
+    if (ofServer !== "ready") return TEXTS[ofServer];
     this.#reading ??= this.#read()
       .catch(() => TEXTS.leaving)
       .then((text) => (this.#lastText = text))
@@ -83,10 +81,7 @@ class Health {
   /** @returns {Promise<string>} */
   async #read() {
     const { shared } = this.#handle;
-    if (shared.native.health) return shared.ask((/** @type {number} */ call) => shared.native.health(call));
-    // The node comes from an older copy of this package.
-    const { node } = await this.#handle.status({ withMembers: false });
-    return node.state === "ready" ? TEXTS.ready : TEXTS.halted;
+    return shared.ask((/** @type {number} */ call) => shared.native.health(call));
   }
 }
 

@@ -44,7 +44,7 @@ class ServerState {
   /** Notes a new player's attempt to join or reconnect, whether or not this process can serve it. */
   noteVisitor() {
     this.noteListening();
-    this.#report.shared.native.noteVisitor?.();
+    this.#report.shared.native.noteVisitor();
   }
 
   /** Counts a player until its connection closes. @param {import("node:events").EventEmitter} connection */
@@ -81,11 +81,6 @@ class ServerReport {
   #reported;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
-
-  /** The node may come from an older copy of this package. @param {any} shared @returns {ServerReport} */
-  static of(shared) {
-    return (shared.servers ??= new ServerReport(shared));
-  }
 
   /** @param {any} shared */
   constructor(shared) {
@@ -144,7 +139,7 @@ class ServerReport {
 
   #send() {
     this.#reported = this.#state();
-    this.shared.native.reportServer?.(this.#reported);
+    this.shared.native.reportServer(this.#reported);
   }
 
   #state() {

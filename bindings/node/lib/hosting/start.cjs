@@ -32,10 +32,10 @@ class Start {
     this.#shared = shared;
   }
 
-  /** Whether the node has yet to begin, and could meet others. */
+  /** Whether the node has yet to begin. */
   get canHold() {
-    const { variables, left, native } = this.#shared;
-    return variables === undefined && !left && "finishStart" in native;
+    const { variables, left } = this.#shared;
+    return variables === undefined && !left;
   }
 
   /** Whether the node is held back, and nothing but Colyseus' own boot waits for it. That wait may never end. */

@@ -60,7 +60,7 @@ class Aside {
   /** Asks the native node for its events, but only once, or it would send each of them twice. */
   #accept() {
     const { native } = this.#shared;
-    if (native !== this.#accepted) native.acceptHandOvers?.();
+    if (native !== this.#accepted) native.acceptHandOvers();
     this.#accepted = native;
   }
 
@@ -71,7 +71,7 @@ class Aside {
     await Promise.allSettled([...this.#participants].map((participant) => participant.prepare(signal)));
     if (signal.aborted) return;
     this.#prepared = signal;
-    this.#shared.native.handOverReady?.();
+    this.#shared.native.handOverReady();
   }
 
   /** Handles the node's event `serving`. */

@@ -180,17 +180,10 @@ const globals = globalThis;
 
 /**
  * The instance shared by all copies of this package in the process. Separate instances would mistake each other's
- * signal listeners for the application's.
+ * signal listeners for the application's. An instance of quorate 0.8.0 lacks `flushAtExit` and `endAtNextSignal`.
  *
  * @type {Shutdown}
  */
 const shutdown = (globals[Symbol.for("quorate.shutdown")] ??= new Shutdown());
-// An older copy of the package may have created the shared instance without these methods. Its signal listeners would
-// take the one of `exit.cjs` for the application's, so the nodes then do without that.
-shutdown.beginHandOver ??= () => () => {};
-shutdown.leaveAtExit ??= ((exit) => (node) => {
-  exit.add(node);
-  return () => exit.delete(node);
-})(new Exit(() => shutdown.hasCrashed));
 
 module.exports = { shutdown };

@@ -64,7 +64,7 @@ async function prepareExit(shared, hasJoined) {
   if (shared.left || hasOtherUsers(shared)) return shared.left;
   const { native } = shared;
   if (Aside.of(shared).isPrepared || (shutdown.hasSignal && !hasJoined)) return shared.leave();
-  if (native.leaveNow) shared.endExitWatch ??= shutdown.leaveAtExit(native);
+  shared.endExitWatch ??= shutdown.leaveAtExit(native);
   if (!hasJoined) {
     // The pending calls of a node that cannot join would keep the process alive.
     const ready = shared.servers.inBackground(() => shared.ask((/** @type {number} */ call) => native.ready(call)));

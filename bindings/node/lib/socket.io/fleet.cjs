@@ -13,7 +13,6 @@ const { optionsOf } = require("../internals/socket.io/server.cjs");
 const { Aside } = require("../hosting/store-hand-over.cjs");
 const { QuorateError } = require("../error.cjs");
 const { BOUND, Handle } = require("../handle.cjs");
-const { ServerReport } = require("../hosting/server-report.cjs");
 const { keepWhileReachable, noteClosing, prepareExit } = require("./closed-servers.cjs");
 const { StalledServers } = require("./stalled-servers.cjs");
 const { PASSING, backOff } = require("./messaging/backoff.cjs");
@@ -90,7 +89,8 @@ class Fleet {
     /** The sequence number of this server's last message. */
     this.seq = 0;
     this.handle = handle;
-    this.serverState = sendsFor ? undefined : ServerReport.of(handle.shared).add();
+    /** @type {import("../hosting/server-report.cjs").ServerState | undefined} */
+    this.serverState = sendsFor ? undefined : handle.shared.servers.add();
     if (this.serverState) watchPort(server, this.serverState);
     // A handle runs its calls in order. Writes and reads get separate handles, so that pub/sub messages do not queue
     // behind calls that need a quorum.
@@ -241,18 +241,13 @@ class Fleet {
    */
   noteUnlogged() {
     const { log, writer, outbox } = this;
-    if (this.hasNotedUnlogged || !this.hasCluster) return;
+    if (this.hasNotedUnlogged) return;
     this.hasNotedUnlogged = !log;
     log?.distrust();
     const message = { type: "unlogged", data: {} };
     this.writes.put(outbox.key, async () => {
       if (log || (await writer.command(["EXISTS", outbox.key], 0))) await outbox.append(this.uid + this.line(message));
     });
-  }
-
-  /** False on a platform without the addon. */
-  get hasCluster() {
-    return "connect" in this.handle.shared.native;
   }
 
   /** Rewrites the sessions and other recovery data after the database was flushed. */
@@ -276,7 +271,7 @@ class Fleet {
 
   /** Begins to receive, and makes this server known. Each step is left out if the server has stopped meanwhile. */
   async join() {
-    if (this.hasCluster && !this.isOver) this.own.node = (await this.handle.status({ withMembers: false })).node.id;
+    if (!this.isOver) this.own.node = (await this.handle.status({ withMembers: false })).node.id;
     if (!this.isOver) this.own.sign = await this.stalledServers.open();
     if (!this.isOver) await this.log?.start();
     this.own.since = this.log?.history;

@@ -5,7 +5,7 @@
 "use strict";
 
 process.env.PARITY_LINE = process.argv[2];
-process.env.NAPI_RS_NATIVE_LIBRARY_PATH = require.resolve("./no-addon.cjs");
+process.env.NAPI_RS_NATIVE_LIBRARY_PATH = require.resolve("./in-memory/node.cjs");
 
 const { World } = require("./world.cjs");
 const assert = require("node:assert/strict");
@@ -583,7 +583,7 @@ const SCENES = {
     const room = await enter("unheld", stock);
     machine.isCut = true;
     machine.halt(false);
-    // A node without the addon lists no voters, which could prove that no majority runs elsewhere.
+    // The in-memory node lists no voters, which could prove that no majority runs elsewhere.
     machine.fleet.peers.isWaking = async () => true;
     await add(room, 2_000);
     assert.deepEqual([room.heard, machine.match.activity.isPaused], [[1], false]);
@@ -674,8 +674,6 @@ async function playAll() {
   world.server.define("cached", movable(Cached, { holdOutput: true }));
   world.server.define("walking", movable(Walking, { holdOutput: false }));
   await world.start();
-  // The node warns that it has no addon.
-  warnings = [];
   let failed = 0;
   for (const [title, scene] of Object.entries(SCENES).filter(([title]) => title.includes(process.argv[3] ?? ""))) {
     Object.assign(machine, { hasStore: false, isStoreDown: false, keepsEvidence: false, uploads: 0, delayMs: () => 0 });

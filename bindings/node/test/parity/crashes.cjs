@@ -21,7 +21,7 @@ const { positionals, values } = parseArgs({
 });
 const [first, last = first] = positionals[1].split("..").map(Number);
 process.env.PARITY_LINE = positionals[0];
-process.env.NAPI_RS_NATIVE_LIBRARY_PATH = require.resolve("./no-addon.cjs");
+process.env.NAPI_RS_NATIVE_LIBRARY_PATH = require.resolve("./in-memory/node.cjs");
 
 const { World } = require("./world.cjs");
 const { GAMES } = require("./cards.cjs");

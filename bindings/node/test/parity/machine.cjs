@@ -32,6 +32,8 @@ class Machine {
   constructor(world) {
     this.world = world;
     const machine = this;
+    // The monitor's thread would need the addon.
+    world.part("faults/monitor").Monitor.prototype.start = async () => () => {};
     const { prototype } = world.part("room/match").Match;
     const { adoptClaim } = prototype;
     prototype.adoptClaim = function (claim) {

@@ -90,7 +90,7 @@ class World extends EventEmitter {
     const end = time.realNow() + PATIENCE_MS;
     for (let quiet = 0; quiet < QUIET_TURNS; quiet = calls.size > 0 ? 0 : quiet + 1) {
       if (time.realNow() > end) throw new Error("the cluster does not answer");
-      await (calls.size > 0 && "connect" in native ? time.realSleep(1) : nextTurn());
+      await (calls.size > 0 && !native.isInMemory ? time.realSleep(1) : nextTurn());
       this.emit("turn");
     }
     const at = this.#writes.findIndex(({ answer }) => answer);

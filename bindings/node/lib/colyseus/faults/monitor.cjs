@@ -156,7 +156,7 @@ class Monitor {
     const isNode = !process.versions.bun && !process.versions.deno;
     // A test runner's process is not the game's to end.
     const isOwnProcess = isReplay || (isMainThread && !runsTests() && !process.env.QUORATE_TRIAL);
-    if (!native.lend || IS_BUNDLED || !isNode || !isOwnProcess) return () => {};
+    if (IS_BUNDLED || !isNode || !isOwnProcess) return () => {};
     const node = await this.nodeId();
     const ticket = `quorate.monitor.${randomUUID()}`;
     // The monitor's thread calls these through the inspector, in the middle of the game's code.

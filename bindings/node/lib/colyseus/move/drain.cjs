@@ -35,8 +35,7 @@
 // - The cluster is unavailable, or the successor is too slow. When `drainSeconds` end, the process saves the room if it
 //   can, and exits. Another process restores the room from its last save, as after a crash.
 //
-// No rooms move to a standalone matchmaker. On a platform without the native addon, rooms run normally, and end with
-// their process.
+// No rooms move to a standalone matchmaker.
 //
 // Invariant: a room ends only if it cannot move. If merely the cluster or the successors are unavailable, it is left to
 // whichever process can restore it later, as after a crash.
@@ -269,7 +268,6 @@ async function drain(match, onBeforeShutdown) {
   const isHere = () => status.stage === "playing" && !status.isEnding;
   const endAsColyseusDoes = async () =>
     void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
-  if (!fleet.hasCluster) return endAsColyseusDoes();
   lifecycle.allowTimeToMove();
   if (await isLastInDevelopment(fleet)) {
     // Do not save in tests, or the room would be restored in the next test suite.

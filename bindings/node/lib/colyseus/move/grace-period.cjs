@@ -22,8 +22,7 @@ const RESERVE_MIN_MS = 3_000;
  */
 function graceOf(env, mayBeRaised) {
   try {
-    // On a platform without the addon, no room moves.
-    return addon.gracePeriodMs?.(entriesOf(env), mayBeRaised) ?? undefined;
+    return addon.gracePeriodMs(entriesOf(env), mayBeRaised) ?? undefined;
   } catch (error) {
     throw new QuorateError("CONFIG", messageOf(error));
   }

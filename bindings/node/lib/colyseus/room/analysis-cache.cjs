@@ -67,7 +67,7 @@ class AnalysisCache {
   }
 
   get #hasStore() {
-    return Boolean(this.#shared.native.hasStore && this.#shared.native.readCache);
+    return this.#shared.native.hasStore;
   }
 
   /** @param {(call: number) => void} begin */

@@ -36,7 +36,7 @@ class ClusterLimits {
   }
 
   async #read() {
-    // A node has no status without the addon, or once it has stopped.
+    // A node has no status once it has stopped.
     const status = await this.#handle.status({ withMembers: false }).catch(() => undefined);
     const [number, unit] = String(status?.cluster?.settings?.value_max).split(" ");
     if (UNITS.includes(unit)) this.valueMax = Math.ceil(Number(number) * 1024 ** UNITS.indexOf(unit));

@@ -1,5 +1,4 @@
-// An in-memory implementation of claims (exclusive ownership of a name, with a saved state), for platforms without the
-// native addon. It answers the same calls as `src/claims.rs`.
+// The claims of the in-memory node. They answer the same calls as `src/claims.rs`.
 //
 // Invariant: a name has at most one owner, and each new claim gets a higher epoch than all earlier ones.
 "use strict";
@@ -71,6 +70,11 @@ class Claims {
   saved(name) {
     const saved = this.#entries.get(keyOf(name))?.saved;
     return saved ? Buffer.from(saved) : null;
+  }
+
+  /** @param {Data[]} names */
+  survey(names) {
+    return names.map((name) => [this.owner(name) !== null, this.saved(name)]);
   }
 
   /** @param {Data} prefix @param {number} number */

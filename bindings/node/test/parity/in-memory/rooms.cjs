@@ -1,13 +1,19 @@
-// The rooms that a driver lists, for platforms without an addon.
-// Owns: what the driver asks, which rows are wanted, and their order; `src/api/presence/driver` of the crate decides the same. Does not own:
-// where rows are kept. Invariant: a row is the text that was written.
+// The room listings of the in-memory node. `src/api/presence/driver` of the crate answers the same calls.
 "use strict";
 
 /** The hash that has the rows, by the id of their room. */
 const KEY = "roomcaches";
 
 /** What a row has that does not say. `metadata` and `createdAt` then equal nothing. */
-const DEFAULTS = { clients: 0, maxClients: Infinity, locked: false, private: false, unlisted: false, metadata: {}, createdAt: {} };
+const DEFAULTS = {
+  clients: 0,
+  maxClients: Infinity,
+  locked: false,
+  private: false,
+  unlisted: false,
+  metadata: {},
+  createdAt: {},
+};
 
 /** A field of a row, or else of its metadata. */
 function field(row, name) {
@@ -49,7 +55,8 @@ const CALLS = {
     return true;
   },
   remove: (ask, room) => ask("HDEL", KEY, room) === 1,
-  removeOf: (ask, room, process) => JSON.parse(ask("HGET", KEY, room))?.processId === process && CALLS.remove(ask, room),
+  removeOf: (ask, room, process) =>
+    JSON.parse(ask("HGET", KEY, room))?.processId === process && CALLS.remove(ask, room),
   cleanup: (ask, process) => {
     const rows = all(ask).map((text) => JSON.parse(text));
     return rows.filter(({ processId, roomId }) => processId === process && CALLS.remove(ask, String(roomId))).length;
