@@ -4,10 +4,9 @@
 
 const { readFileSync, readdirSync, statSync } = require("node:fs");
 const { join } = require("node:path");
+const { parseEnv } = require("node:util");
 
 const FLEET_VARIABLES = ["QUORATE_URL", "QUORATE_SECRET", "QUORATE_STORE"];
-/** `NAME=value` in the format of dotenv. The value is in quotes, or ends at a comment. */
-const ASSIGNMENT = /^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*(?:(["'`])([^]*?)\2|([^#\r\n]*))/gm;
 const FILE_BYTES_MAX = 1024 * 1024;
 
 /**
@@ -47,7 +46,7 @@ class FleetVariables {
  *
  * @param {string} folder
  * @param {string} name
- * @returns {Record<string, string>}
+ * @returns {NodeJS.Dict<string>}
  */
 function readEnvFile(folder, name) {
   try {
@@ -55,7 +54,7 @@ function readEnvFile(folder, name) {
     // Reading a pipe, as secret managers create, could block.
     if (!stats.isFile() || stats.size > FILE_BYTES_MAX) return {};
     const text = readFileSync(join(folder, name), "utf8").replace(/^\uFEFF/, "");
-    return Object.fromEntries([...text.matchAll(ASSIGNMENT)].map((match) => [match[1], match[3] ?? match[4].trim()]));
+    return parseEnv(text);
   } catch {
     return {};
   }
