@@ -224,9 +224,9 @@ class Shared {
   /** Exchanges the unused node for one that has the current variables. */
   replace() {
     const { native, hold } = this;
-    let hasLeft;
+    const { promise: left, resolve: hasLeft } = Promise.withResolvers();
     // The next node may need the same ports and folders.
-    this.replacing = within(START_MAX_MS, new Promise((resolve) => (hasLeft = resolve)));
+    this.replacing = within(START_MAX_MS, left);
     // This function also keeps the old node's object, and so its callback.
     this.onReplaced = (old) => old === native && old.take().some((kind, at) => at % 3 === 0 && kind <= FAILURE) && hasLeft();
     this.restart();

@@ -55,11 +55,13 @@ function within(promise, ms) {
   });
 }
 
-/** Returns a promise with the functions that settle it. */
+/**
+ * Like `Promise.withResolvers`, but a rejection that nobody awaits is no error.
+ *
+ * @returns {{ promise: Promise<any>, resolve: (value?: any) => void, reject: (error: unknown) => void }}
+ */
 function signal() {
-  /** @type {{ promise: Promise<any>, resolve: (value?: any) => void, reject: (error: unknown) => void }} */
-  const made = /** @type {any} */ ({});
-  made.promise = new Promise((resolve, reject) => Object.assign(made, { resolve, reject }));
+  const made = Promise.withResolvers();
   made.promise.catch(() => {});
   return made;
 }

@@ -106,10 +106,9 @@ class SecondProcess {
   ask(request, extraMs = 0) {
     const ms = ANSWER_MAX_MS + extraMs;
     const exchange = async () => {
-      /** @type {(message: any) => void} */
-      let hear = () => {};
+      const { promise: answered, resolve } = Promise.withResolvers();
       // Ignore other IPC messages, such as those that the game sends for PM2.
-      const answered = new Promise((done) => (hear = (message) => message?.[VARIABLE] && done(message[VARIABLE])));
+      const hear = (/** @type {any} */ message) => message?.[VARIABLE] && resolve(message[VARIABLE]);
       this.child.on("message", hear).send({ [VARIABLE]: request }, () => {});
       // Keep the event loop alive while waiting, because the child's handles are unref'd.
       const alive = setInterval(() => {}, ANSWER_MAX_MS);

@@ -38,8 +38,8 @@ class Writes {
   put(part, write, isNew = false) {
     let entry = this.waiting.get(part);
     if (!entry) {
-      let resolve = () => {};
-      const tried = new Promise((done) => (resolve = () => done(undefined)));
+      /** @type {PromiseWithResolvers<void>} */
+      const { promise: tried, resolve } = Promise.withResolvers();
       entry = { write, isNew, tried, resolve };
       this.waiting.set(part, entry);
     }
