@@ -72,8 +72,8 @@
  *
  * The SDKs for JavaScript, Unity and Haxe follow a move from 0.17 on. Web builds of the native SDK, for Godot and
  * GameMaker, need 0.18, because with 0.17 each move ends the player's match. Only the JavaScript SDK is tested. To make
- * another SDK reliable, implement the protocol in `lib/colyseus/delivery/frames.cjs`. Otherwise a client has these
- * limits:
+ * another SDK reliable, implement the protocol in `docs/reference/reliable-protocol.md`. Otherwise a client has
+ * these limits:
  *
  * - It queues only its last 10 messages while it reconnects. To keep 10 s of inputs at 60 Hz, set
  *   `room.reconnection.maxEnqueuedMessages` to 600. That option is `Reconnection.MaxEnqueuedMessages` in Unity, and

@@ -1,6 +1,6 @@
 // `quorate/client`: makes a room of the Colyseus SDK repeat its inputs until they are saved, and drop the messages that
-// it has seen. `lib/colyseus/delivery/frames.cjs` specifies the protocol. This file loads nothing, so it also works in
-// a script tag.
+// it has seen. `docs/reference/reliable-protocol.md` specifies the protocol. This file loads nothing, so it also works
+// in a script tag.
 //
 // Invariant: inputs stay ordinary Colyseus frames, and are repeated only to a server that has said which ones it lacks.
 (() => {

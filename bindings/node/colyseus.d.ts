@@ -93,8 +93,7 @@ export interface AttachOptions {
    * - `quorate status` and the status page list up to 25 such rooms, with their causes.
    * - Its last save is kept for 24 hours, and `quorate rehearse --room` replays it.
    *
-   * The header of `lib/colyseus/faults/verdict.cjs` says how many processes each fault costs, and which faults are
-   * missed.
+   * `docs/rooms/faults.md` says how many processes each fault costs, and which faults are missed.
    */
   exitOnHang?: boolean;
   /**
@@ -178,7 +177,7 @@ export interface AttachOptions {
  * handler of the signal came first, the process exits 3 s after that call has resolved, so put longer work into
  * `onShutdown`.
  *
- * The header of `lib/colyseus/move/drain.cjs` has the special cases, such as a deploy without another process.
+ * `docs/rooms/special-cases.md` has the special cases, such as a deploy without another process.
  *
  * ### In a crash or a stall
  *
@@ -193,7 +192,7 @@ export interface AttachOptions {
  * other rooms, it forwards players to the new owner, and overwrites neither the listing nor the save. `hangTimeoutMs`
  * in `index.d.ts` describes the TCP port by which the others tell a stopped process from a dead one.
  *
- * The header of `lib/colyseus/recovery/vacant-rooms.cjs` has the special cases, such as a room that cannot be restored.
+ * `docs/rooms/special-cases.md` has the special cases, such as a room that cannot be restored.
  *
  * ### In development
  *
@@ -796,8 +795,8 @@ export interface MovableHooks<Cached = any> {
  * 2. A join, a leave and a disposal wait for the cluster, as they would for Redis. A new room's wait for its first
  *    player begins only once it is listed. If its creation hangs, it is disposed of after ten minutes. The output of a
  *    room without a game loop waits for a save, and so for the end of an async call (see `holdOutput`).
- * 3. A returning player is sent only what differs, and the others get a patch just before that. The header of
- *    `lib/colyseus/state/catch-up.cjs` lists the callbacks. A return also succeeds if it comes before a slow `onDrop`
+ * 3. A returning player is sent only what differs, and the others get a patch just before that.
+ *    `docs/rooms/callbacks.md` lists the callbacks. A return also succeeds if it comes before a slow `onDrop`
  *    has kept the seat, or if its connection breaks again.
  * 4. The room's clock and loop stop even if `onDispose` throws. An `unlock` during its disposal emits no event, and
  *    `getLocalRoomById` does not find the room again. While the room sleeps (see `deepSleep`), code outside its

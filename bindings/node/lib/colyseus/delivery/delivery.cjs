@@ -26,7 +26,7 @@
 // - A held frame leaves only when a later save is safe (`held-output.cjs`).
 // - A match that stands still after a crash ends visibly for its stock clients (`stall.cjs`).
 //
-// `frames.cjs` specifies the protocol, and `bindings/node/test/parity/crashes.cjs` tests it.
+// `docs/reference/reliable-protocol.md` specifies the protocol, and `bindings/node/test/parity/crashes.cjs` tests it.
 //
 // Invariant: until a type of room with `holdOutput: false` meets a reliable client, its sockets and the times of its saves
 // are left alone.

@@ -190,7 +190,7 @@ class Arrival {
     if (match.status.stage !== "restoring") throw new Error("it has ended while it was restored");
     match.adoptClaim(claim);
     // Save the advanced counter of schema object ids before clients see new ids. After another crash, the next owner
-    // would otherwise reuse them.
+    // would otherwise reuse them. The save also shows a former owner that the match has gone on (see `ownership.cjs`).
     if (wasVacant) await match.saver.write();
     match.remoteCalls.expectRepeats();
     match.containErrors();

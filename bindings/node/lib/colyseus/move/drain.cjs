@@ -1,41 +1,7 @@
 // Drains one room during shutdown: keeps trying to move it until the deadline.
 //
-// `attach` and `drainSeconds` in `colyseus.d.ts` describe an ordinary deploy. These are the special cases.
-//
-// # Players
-//
-// - A player has only just joined. The room waits until that player's client would reconnect, and so does a process
-//   that forwards the player. Further joins wait for the room's next owner.
-// - `onDrop` or `onLeave` is awaiting `allowReconnection`, and has code after that. The new process runs the method
-//   again up to that `await`, and undoes what this second run did to the room. Effects outside the room before the
-//   `await`, such as a database write, happen twice. If the second run does not reach the `await`, the move fails, and
-//   a crash ends the match. If the method has taken objects out of the state that it may need, the room cannot move
-//   during the wait.
-// - The room ends before a player is back. If that player returns within five minutes, it gets the last 64 KiB of its
-//   messages and the close code, but not the last state.
-// - The stopping process only forwards a player. The player reconnects through another process, and the room notices
-//   nothing. This also works for rooms that are not movable.
-//
-// # No process takes the room
-//
-// - There is no other process. The room is saved for the next process that starts, provided that the cluster's state
-//   outlives this one, on its machine or in a store. That process must start before the clients give up.
-// - There is no other process, but DNS lists a container that is still starting. Without a store, the room keeps
-//   running, and moves when that process listens. If it does not listen in time, the room is saved as above, 4 s before
-//   `drainSeconds` end.
-// - The only other process has a blocked event loop. The room keeps running, and moves when that process recovers.
-//   Otherwise it is saved as above, 4 s before `drainSeconds` end, and after 30 s at the latest.
-// - The only other process refuses the room, and then ends. The room keeps running like any room that cannot move. If
-//   it has no `onBeforeShutdown`, and there is still no other process 4 s before `drainSeconds` end, it is saved as
-//   above.
-// - The new container cannot reach the old one, and there is a store. The old one hands over through the store before
-//   its signal (`through-store.cjs`). It saves all movable rooms, and their players reconnect once the platform's proxy
-//   has switched. Rooms that cannot move play on. Matchmaking requests that still reach it are redirected to the same
-//   address once a second, and fail with 503 after 19 s. If the new container fails, the old one takes the rooms back.
-// - The cluster is unavailable, or the successor is too slow. When `drainSeconds` end, the process saves the room if it
-//   can, and exits. Another process restores the room from its last save, as after a crash.
-//
-// No rooms move to a standalone matchmaker.
+// `attach` and `drainSeconds` in `colyseus.d.ts` describe an ordinary deploy, and `docs/rooms/special-cases.md` the
+// others, such as one in which no process takes the room.
 //
 // Invariant: a room ends only if it cannot move. If merely the cluster or the successors are unavailable, it is left to
 // whichever process can restore it later, as after a crash.

@@ -4,48 +4,9 @@
 // order, the line (see `takeover-order.cjs`). All wait for an owner that is only stalled, because its copy is newer than the save.
 //
 // The cluster releases the claims of a process when its session ends. The process whose turn has come claims the room,
-// and runs the steps of `arrival.cjs`. A restore after a crash differs from a planned move in these ways:
-//
-// - Clients may have seen schema ids from after the save, so the restore skips a million ids.
-// - The new owner saves before it admits a player. That records the new ids, and shows a former owner that the match
-//   has gone on (see `ownership.cjs`).
-// - The save counts the restores that have failed with an error. After five in a row, the room is given up.
-// - A room that has caused the crash is set aside instead of being restored (see `faults/verdict.cjs`).
-// - Inputs and messages that were under way are lost, unless `delivery/delivery.cjs` keeps them.
-//
-// # Special cases in a crash
-//
-// A room that cannot be restored is *given up*: a warning gives the reason, and its save is kept like that of a room that
-// is set aside.
-//
-// - The room could not be saved at the time of the crash. It continues from its last complete save if the problem began
-//   less than 10 s earlier, neither its players nor module-level data have changed since, and it has released no held
-//   output. Otherwise it is given up.
-// - The save does not fit the release of the other processes. After five attempts the room is given up, with a warning
-//   that says what has changed.
-// - No process can read the save. A new room may take its id, and the old one is given up after 20 s. If no process
-//   defines its room type, the save waits for one that does.
-// - The game has called `process.exit` outside its movable rooms. The room continues from its last save. In a fleet
-//   with a URL or a secret, the node leaves first, so the others need not detect the death.
-// - The room was waiting, and so was not saved. Its clock and timers continue from where they were at most
-//   `saveEveryMs` before the crash. An interval of up to a second may fire early once. If the room has no timer, and
-//   its code never mentions `elapsedTime`, `performance`, `hrtime` or `uptime`, its clock can go back by 30 s.
-// - A restored room throws. The error goes where it would without a move: to `onUncaughtException`, or to the listeners
-//   of the process, error trackers included. If Node.js, Colyseus or a tracker that is the only listener (Sentry's or
-//   PM2's) would then end the process, only the room is closed, with the code 4002, and its lifecycle methods run. The
-//   game's own listener can still end the process with `process.exit`.
-// - The crashed process only forwarded a player. The player reconnects through another process. A room with `holdSeats`
-//   gets `onReconnect`. Before that it gets `onDrop`, if quorate calls `allowReconnection` for it and the client is not
-//   reliable.
-//
-// # A split cluster
-//
-// With the URL option `lost_majority=continue`, both sides of a long network partition keep serving, and each restores
-// the rooms of the other. A match then runs twice, and so can its `onLeave` and `onDispose`.
-//
-// When the partition ends, one side gives up its own cluster and joins the other. Its rooms end without `onLeave` or
-// `onDispose`. Their saves are claims, and are merged like other claims. A player can return only to a version of the
-// room that knows that player's seat and reconnection token.
+// and runs the steps of `arrival.cjs`. Inputs and messages that were under way are lost, unless
+// `delivery/delivery.cjs` keeps them. `docs/rooms/special-cases.md` says when a room is given up instead, and what
+// happens in a split cluster.
 //
 // Invariants: a room is restored completely, or it is set aside or given up with a warning. A process far back in the
 // line does not query the room before its turn.
@@ -293,7 +254,16 @@ class VacantRooms {
     await fleet.singletons.replace(saved);
   }
 
-  /** @param {string} name @param {Suspect} suspect @param {Buffer} expected @param {number} idleMs */
+  /**
+   * Claims a room and restores it. A room that has caused the crash is set aside instead (see `faults/verdict.cjs`). One
+   * that cannot be restored is *given up*: a warning gives the reason, and its save is kept in the same way. The save
+   * counts the restores that have failed with an error.
+   *
+   * @param {string} name
+   * @param {Suspect} suspect
+   * @param {Buffer} expected the save that `suspect` has examined
+   * @param {number} idleMs
+   */
   async #take(name, suspect, expected, idleMs) {
     const { fleet } = this;
     const { roomId } = suspect;

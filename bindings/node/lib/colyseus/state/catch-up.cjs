@@ -8,60 +8,7 @@
 // - It forgets a removed object and its listeners only at the end of a message. An element that must be removed and
 //   added again therefore takes two messages.
 //
-// # The callbacks of a returning client
-//
-// The JavaScript SDK keeps its objects and listeners when it reconnects. `onAdd`, `onRemove`, `onChange` and `listen`
-// fire for each difference, and not for anything else. An element that was overwritten in an array of primitives counts
-// as removed and added.
-//
-// There are extra callbacks only where the server cannot know what the client has. A client confirms patches by
-// answering the transport's pings, every 3 s by default, and one more ping in a deploy. So these objects are
-// *uncertain*:
-//
-// - After a broken connection, those that changed between the last answered ping and the moment when the server
-//   noticed.
-// - After a crash, all of them.
-// - After a deploy, all of them for the players beyond the first 512 KiB of distinct encoded states.
-//
-// The state still ends up right. An array or map that has not changed keeps its objects, and fires no `onAdd` or
-// `onRemove`, unless it is *refilled*, which fires both for every element. The objects of a refilled set are new
-// instances. So are those of another refilled collection, if they hold collections. Each kind of uncertain object has
-// these extra callbacks, where 0.17 and 0.18 are versions of Colyseus:
-//
-// - A schema object with collections fires its `onChange`, and `listen` on each field that may hold another collection.
-//   After a crash that is every such field, as in Colyseus' own reconnection.
-// - In a map, a changed primitive fires `onRemove` and `onAdd`. With 0.17, the map is refilled once it has lost about
-//   65,000 keys, or all uncertain maps together 200,000.
-// - In a *short* array, which has up to 16 distinct objects, and in one that a view filters, the index that a callback
-//   gets may not be the element's own. With 0.17, `onStateChange` and the callbacks of the first case fire once for
-//   each element, and the elements on one side of a stale one may be replaced by new instances. Past 20,000 operations
-//   (the length times the fields in the array), 0.17 treats further arrays as in the next case, or refills them if they
-//   are filtered.
-// - In any other array, each position that differs fires `onRemove` and `onAdd`. As in Colyseus' own reconnection, an
-//   object that has changed its position gets a second `onAdd`. After a shuffle or an insertion, that may come before
-//   its `onRemove`. If the room has reordered the array while the client was away, 0.17 refills it, and 0.18 treats it
-//   like a short array.
-// - With 0.17, a set or `CollectionSchema` is refilled. So is one that gained and lost an element while the client was
-//   away.
-//
-// # Limits
-//
-// - With 0.17, an uncertain array can keep stale elements if the client has over 1,024 more than the server. So can a
-//   map that gained over 1,024 keys between the last save and a crash. The instances of a class share that number, down
-//   to 64 each, so four players' hands get 256 each. It costs up to 4 bytes for each element.
-// - While an uncertain collection is repaired, `onStateChange` may see it with stale elements, and an array of objects
-//   without some of its own. The messages follow each other at once.
-// - In an uncertain collection, a new element's `onAdd` may come before a stale element's `onRemove`.
-// - Colyseus fires no `onRemove` for the objects in a collection that is replaced or hidden as a whole, and drops that
-//   collection's listeners. The same holds when a crash undoes such a change.
-// - With 0.17, a client that joins or reloads after a set has lost an element applies later deletions to the wrong
-//   elements, as it does without quorate.
-// - The SDKs for other languages get one full state. With 0.17, that clears and refills each collection that has
-//   changed or is uncertain.
-// - Keep the client's `@colyseus/schema` up to date. In 4.0.7, `Callbacks.get` can double a collection's listeners
-//   whenever its field is sent again, as it does in Colyseus' own reconnection. That affects listeners that were
-//   attached before the collection arrived. With 0.17, the field of a refilled set and the fields inside an uncertain
-//   short array are sent more than once. Version 4.0.7 also loses track of the objects in a refilled set.
+// `docs/rooms/callbacks.md` lists the callbacks that a game sees, and the limits that the constants below set.
 "use strict";
 
 const {
