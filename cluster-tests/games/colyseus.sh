@@ -4,6 +4,7 @@
 #   port                                   port.mjs and death.mjs, with RedisPresence at the Redis ports of three nodes
 #   deploy, kill, kill-apart, freeze, cut  moving-load.mjs, with --rounds and --rooms
 #   concurrent                             compare/concurrent/rounds.mjs, the seeded comparison with many players at once
+#   upgrade                                upgrade.mjs and upgrade-rooms.mjs, beside the last release
 #   shapes                                 bindings/node/test/shapes
 #   play-cost, reliable-cost               the benchmarks in benches/play
 #   matchmaking, rush                      those in benches/matchmaking
@@ -42,7 +43,7 @@ run() { # run <line> <seconds> <file> [word...]: the file is relative to games/c
   output=$(mktemp)
   (
     mirror_colyseus "$line" bindings/node/test/shapes benches/{play,matchmaking} deploy
-    [[ ! $file =~ ^(deploys|edits|seats-faults|upgrade)\.mjs$ ]] || add_releases
+    [[ ! $file =~ ^(seats-faults|upgrade|upgrade-rooms)\.mjs$ ]] || add_last_release
     export QUORATE_TEST_COLYSEUS=$line
     exec "${wrapper[@]}" timeout "$seconds" node "cluster-tests/games/colyseus/$file" "$@"
   ) 2>&1 | tee "$output"
@@ -89,6 +90,8 @@ for word in "${words[@]}"; do
     upgrade)
       released=$(released_addon) || exit 1
       run "$newest" 1200 upgrade.mjs "$released"
+      wrapper=(env "QUORATE_TEST_RELEASED_ADDON=$released")
+      run "$newest" 600 upgrade-rooms.mjs
       ;;
     browser) if "$here/run" compat demo; then passed=$((passed + 1)); else failed=$((failed + 1)); fi ;;
     kill-apart | cut) wrapper=("$here/rig/network" enter) ;&

@@ -47,13 +47,10 @@ mirror_colyseus() {
   mirror "colyseus/$1" "$list" cluster-tests/games "${@:2}"
 }
 
-# Adds the JavaScript of each release to the current copy: 0.3.0 as `quorate-released`, and later ones as `quorate-VERSION`.
-add_releases() {
-  local release
-  for release in released:b88e240 0.4.0:ea5249e 0.5.0:0f0a6820 0.6.0:7600ec40 0.7.0:1a72aa93 0.8.0:5443e9fa; do
-    rm -rf "node_modules/quorate-${release%:*}" && mkdir "node_modules/quorate-${release%:*}" &&
-      git -C "$root" archive "${release#*:}:bindings/node" | tar -x -C "node_modules/quorate-${release%:*}" || exit 1
-  done
+# Adds the JavaScript of the last release to the current copy, as the package `quorate-0.8.0`.
+add_last_release() {
+  rm -rf node_modules/quorate-0.8.0 && mkdir node_modules/quorate-0.8.0 &&
+    git -C "$root" archive 5443e9fa:bindings/node | tar -x -C node_modules/quorate-0.8.0 || exit 1
 }
 
 # Installs the Redis clients of Node.js and Python in $cache, and makes the folder of their tests the current one.

@@ -1,17 +1,11 @@
-// Deploys that change the game or this package, and rooms that cannot move: `node deploys.mjs [part of a name]`.
-// The package `quorate-released` is release 0.3.0, and `quorate-VERSION` each one after it.
+// Deploys that change the game, and rooms that cannot move: `node deploys.mjs [part of a name]`.
 // Invariant: each case has a fleet of its own.
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { isDeepStrictEqual } from "node:util";
 import { finish, until } from "../../rig/steps.mjs";
 import { FORWARDING, end, isListed, play as playOn } from "./moving-fleet.mjs";
 import { Client, mature } from "./players.mjs";
-
-const RELEASED = { package: "quorate-released" };
-const [RELEASE_0_4, ...LATER_RELEASES] = ["0.4.0", "0.5.0", "0.6.0", "0.7.0"].map((version) => ({
-  package: `quorate-${version}`,
-}));
 
 const play = (name, count, place, check) => playOn(name, count, { file: "rooms/cards.mjs", ...place }, check);
 
@@ -389,105 +383,14 @@ await play(
   },
 );
 
-await play(
-  "release 0.3.0 hands rooms over, and gets those back that it can restore whole",
-  1,
-  RELEASED,
-  async (fleet, old) => {
-    const [simple, cards] = [await enter(fleet, old, "simple"), await enter(fleet, old, "cards")];
-    await turn(simple);
-    const next = await fleet.grow({ package: undefined, attach: { drainSeconds: 4 } });
-    await end(old);
-    for (const player of [simple, cards]) assert.equal((await turn(player)).pid, next.pid);
-    assert.match(next.output, /come from quorate 0\.3/);
-    const back = await fleet.grow();
-    await end(next);
-    const { pid, state } = await turn(simple);
-    assert.deepEqual([pid, state.turn, await until(() => cards.left)], [back.pid, 3, 4001]);
-  },
-);
-
-await play(
-  "a room with hooks goes to and from release 0.3.0 by deploys and crashes, then to an appended schema",
-  1,
-  { file: "rooms/arena.mjs", ...RELEASED },
-  async (fleet) => {
-    const player = await fleet.enter(fleet.address, "create", "game", { name: "spy", tickMs: 40 });
-    const { secret } = await player.ask("truth", false);
-    await player.mature(player);
-    const current = { package: undefined };
-    for (const [signal, place] of [
-      ["SIGKILL", current],
-      ["SIGKILL", RELEASED],
-      ["SIGTERM", current],
-      ["SIGTERM", RELEASED],
-      ["SIGTERM", current],
-      ["SIGTERM", { ...current, isAppended: true }],
-    ]) {
-      const [owner] = fleet.sides;
-      const { pid } = await fleet.grow(place);
-      await owner.kill(signal);
-      const { tick } = (await player.ask("truth", false)).state;
-      await until(() => player.room.state.tick > tick + 2);
-      const truth = await player.agrees();
-      assert.deepEqual([truth.pid, truth.secret], [pid, secret]);
-    }
-  },
-);
-
-/** Plays a turn of the quest, an hour after the last. Checks that the room is in this process, and has all its earlier turns. */
-async function playQuest(player, side, turns) {
-  const upTo = (count, make) => Array.from({ length: Math.max(0, count) }, (_, at) => make(at + 1));
-  const flock = Array.from({ length: 100 }, (_, at) => [turns * at, (turns * at) / 4]);
-  assert.deepEqual(await turn(player), {
-    pid: side.pid,
-    gold: 10 * turns,
-    hours: turns - 1,
-    wounds: upTo(turns, (number) => 5 * number).reverse(),
-    hasSword: true,
-    healed: upTo(turns - 2, (number) => [number, 10]),
-    flock,
-  });
-  const seen = () => Object.values(player.state.toJSON().sheep).map(({ steps }) => steps);
-  await until(() => String(seen()) === String(flock.map(([steps]) => steps)));
-}
-
-for (const release of [RELEASE_0_4, ...LATER_RELEASES])
-  for (const [signal, how] of Object.entries({ SIGTERM: "deploys", SIGKILL: "crashes" }))
-    await play(`a room goes from ${release.package} and back to it by ${how}`, 1, release, async (fleet, first) => {
-      const player = await enter(fleet, first, "quest");
-      let turns = 0;
-      await playQuest(player, first, ++turns);
-      await mature(player);
-      for (const place of [{ package: undefined }, release, { package: undefined }]) {
-        const [owner] = fleet.sides;
-        const { returns } = player;
-        const next = await fleet.grow(place);
-        await owner.ask("passHour", player.roomId);
-        owner.kill(signal);
-        await until(() => player.returns > returns || player.left);
-        assert.equal(player.left, undefined);
-        await owner.ended;
-        await playQuest(player, next, ++turns);
-      }
-    });
-
-await play(
-  "a room of release 0.4.0 stays with a warning if the game's code has changed",
-  1,
-  { ...RELEASE_0_4, attach: { drainSeconds: 60 } },
-  async (fleet, old) => {
-    const source = readFileSync(new URL("rooms/quest.mjs", import.meta.url), "utf8");
-    const edited = source.replaceAll("gold", "coins").replace("pid, coins", "pid, gold: coins");
-    writeFileSync(new URL("rooms/quest-edited.mjs", import.meta.url), edited);
-    const player = await enter(fleet, old, "quest");
-    await playQuest(player, old, 1);
-    await old.ask("passHour", player.roomId);
-    await fleet.grow({ package: undefined, quest: "./quest-edited.mjs" });
-    old.kill("SIGTERM");
-    await until(() => player.drops > 0 || /Quest\) cannot move: (?!.*in time)/.test(old.output));
-    await playQuest(player, old, 2);
-    assert.equal(player.drops, 0);
-  },
-);
+await play("a room with hooks goes to an appended schema", 1, { file: "rooms/arena.mjs" }, async (fleet, old) => {
+  const player = await fleet.enter(fleet.address, "create", "game", { name: "spy", tickMs: 40 });
+  const { secret } = await player.ask("truth", false);
+  const [{ pid }] = await Promise.all([fleet.grow({ isAppended: true }), player.mature()]);
+  await end(old);
+  const { tick } = (await player.ask("truth", false)).state;
+  await until(() => player.room.state.tick > tick + 2);
+  const truth = await player.agrees();
+  assert.deepEqual([truth.pid, truth.secret], [pid, secret]);
+});
 finish();

@@ -5,7 +5,6 @@
 //   --seed N      chooses the pairs with two edits; the default is 1
 //   --doubles N   how many of those there are; the default is 120
 //   --only REGEX  plays the pairs whose names match
-//   --released    plays release 0.4.0, and passes if its known faults are found
 //   --verbose     lists the warning of every room that stays
 //   --keep        keeps the builds and the output of the processes
 import assert from "node:assert/strict";
@@ -13,7 +12,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { deploy } from "./edits/deploy.mjs";
-import { GAMES, allPairs, pairNamed } from "./edits/pairs.mjs";
+import { allPairs, pairNamed } from "./edits/pairs.mjs";
 import { finish, step } from "../../rig/steps.mjs";
 
 const PAIRS_PER_DEPLOY = 25;
@@ -25,7 +24,6 @@ const { values: options, positionals: names } = parseArgs({
     seed: { type: "string", default: "1" },
     doubles: { type: "string", default: "120" },
     only: { type: "string", default: "" },
-    released: { type: "boolean" },
     verbose: { type: "boolean" },
     keep: { type: "boolean" },
   },
@@ -50,11 +48,7 @@ for (const [build, all] of Map.groupBy(pairs, (pair) => pair.build)) {
   for (let index = 0; index < deploys; index++) {
     const some = all.filter((_, at) => at % deploys === index);
     const play = async () => {
-      const judged = await deploy(
-        some,
-        join(folder, `${build}-${index}`),
-        options.released ? "quorate-0.4.0" : "quorate",
-      );
+      const judged = await deploy(some, join(folder, `${build}-${index}`));
       results.push(...judged);
       return counts(judged);
     };
@@ -69,20 +63,9 @@ console.log(`wrong:${listOf(having("wrong")) || " none"}`);
 console.log(`figure: ${results.length} pairs of releases with seed ${options.seed}: ${counts(results)}`);
 console.log(`figure: ${harmless.length} of them unminified and of the same shape: ${counts(harmless)}`);
 
-if (options.released) {
-  const rowOf = ({ edits, isMinified }) =>
-    edits.length === 1 && isMinified === (edits[0].row === "minified") ? edits[0].row : undefined;
-  for (const row of new Set(GAMES.flatMap(({ edits }) => edits.flatMap((edit) => edit.row ?? []))))
-    await step(`the test finds the fault of release 0.4.0: ${row}`, async () => {
-      const found = having("wrong").filter((result) => rowOf(result) === row);
-      assert.ok(found.length > 0, "no such pair is wrong");
-      return `${found.length} pairs, such as ${found[0].name}`;
-    });
-} else {
-  await step("no room is wrong without a warning", async () => assert.equal(having("wrong").length, 0));
-  await step("the edits that have to move do", async () => {
-    const stayed = having("stayed").filter((result) => result.mustMove);
-    assert.ok(stayed.length === 0, listOf(stayed));
-  });
-}
+await step("no room is wrong without a warning", async () => assert.equal(having("wrong").length, 0));
+await step("the edits that have to move do", async () => {
+  const stayed = having("stayed").filter((result) => result.mustMove);
+  assert.ok(stayed.length === 0, listOf(stayed));
+});
 finish();

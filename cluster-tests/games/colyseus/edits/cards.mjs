@@ -37,21 +37,18 @@ export const edits = [
   {
     name: "add-listener",
     keepsShape: true,
-    row: "listeners",
     changes: [before(ROOM, SCORE, `this.table.on("card", (card: Card) => card.worth < 12 && this.notes.push("low"));`)],
   },
-  { name: "remove-listener", keepsShape: false, row: "listeners", changes: [remove(ROOM, COUNT)] },
+  { name: "remove-listener", keepsShape: false, changes: [remove(ROOM, COUNT)] },
   {
     name: "reorder-listeners",
     keepsShape: true,
-    row: "listeners",
     changes: [swap(ROOM, SCORE, STREAK), swap(ROOM, COUNT, PAY)],
   },
   { name: "edit-listener", keepsShape: true, changes: [replace(ROOM, `add(100)`, `add(300)`)] },
   {
     name: "add-listener-and-edit-next",
     keepsShape: true,
-    row: "listeners",
     changes: [
       before(ROOM, STREAK, `this.table.on("card", (card: Card) => card.id === "jack" && this.notes.push("knave"));`),
       replace(ROOM, `() => streak++`, `() => (streak += 1)`),
@@ -60,7 +57,6 @@ export const edits = [
   {
     name: "add-module-listener-and-edit-next",
     keepsShape: true,
-    row: "listeners",
     changes: [
       before(ROOM, COUNT, `casino.on("jackpot", () => this.notes.push("bells"));`),
       replace(ROOM, `() => jackpots++`, `() => (jackpots += 2)`),
@@ -109,7 +105,6 @@ export const edits = [
   {
     name: "add-key-to-nested-record",
     keepsShape: false,
-    row: "key in a record",
     changes: [
       replace(ROOM, `wallet: {`, `wallet: { fee: 0,`),
       replace(ROOM, `chips -= amount;`, `chips -= amount + this.chairs[client.sessionId].wallet.fee;`),
@@ -151,7 +146,6 @@ export const edits = [
   {
     name: "matches-in-module",
     keepsShape: true,
-    row: "state in a module",
     isInBoth: true,
     changes: [
       create(
@@ -188,9 +182,9 @@ export const manager = new Manager();
     isInBoth: true,
     changes: [after(ROOM, RAISE, `this.deck[this.deck.length - 1].worth += 100;`)],
   },
-  { name: "rename-room-field", keepsShape: false, row: "renamed", changes: [rename("deck", "pile")] },
-  { name: "rename-captured-variable", keepsShape: false, row: "renamed", changes: [rename("points", "score")] },
-  { name: "rename-factory-variable", keepsShape: false, row: "renamed", changes: [rename("total", "sum")] },
+  { name: "rename-room-field", keepsShape: false, changes: [rename("deck", "pile")] },
+  { name: "rename-captured-variable", keepsShape: false, changes: [rename("points", "score")] },
+  { name: "rename-factory-variable", keepsShape: false, changes: [rename("total", "sum")] },
   { name: "rename-private-field", keepsShape: false, changes: [rename("#tips", "#gratuity")] },
   { name: "rename-parameter", keepsShape: true, changes: [rename("amount", "size")] },
 ];

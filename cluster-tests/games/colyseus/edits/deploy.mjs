@@ -104,7 +104,7 @@ async function judge(pair, type, match, right) {
 }
 
 /** Returns the pairs, each with its `verdict` and a `text`. All have the same build. */
-export async function deploy(pairs, folder, packageName) {
+export async function deploy(pairs, folder) {
   const types = pairs.map((_, index) => typeName(index));
   const releases = {};
   const plainTypes = {};
@@ -114,7 +114,7 @@ export async function deploy(pairs, folder, packageName) {
     for (const type of types) plainTypes[`${release}-${type}`] = releases[release].place.types[type];
   }
   const matches = [];
-  const fleet = new Fleet({ package: packageName });
+  const fleet = new Fleet();
   const address = await fleet.balancer.listen();
   const plain = await startGame(
     { ...releases.new.place, types: plainTypes },

@@ -39,7 +39,6 @@ export const edits = [
   {
     name: "add-similar-class",
     keepsShape: true,
-    row: "minified",
     changes: [
       before("gear.ts", `export class Knight`, `export class Monk {\ngreet() {\nreturn "peace";\n}\n}\n`),
       after(ROOM, IMPORTS, `import { Monk } from "./gear.js";`),

@@ -143,7 +143,6 @@ export const edits = [
   {
     name: "add-module-with-same-constant",
     keepsShape: true,
-    row: "constant of the same name",
     changes: [
       create(
         "monsters/dragon.ts",
@@ -220,7 +219,6 @@ export const edits = [
   {
     name: "add-key-to-record",
     keepsShape: false,
-    row: "key in a record",
     changes: [
       replace(ROOM, `{ gold: 0,`, `{ gold: 0, bonus: 0,`),
       after(ROOM, FIGHT, `account.gold += account.bonus;`),
@@ -296,10 +294,10 @@ export const edits = [
     keepsShape: false,
     changes: [before("state.ts", `@type("number") health`, `@type("number") armor = 1;`)],
   },
-  { name: "add-timer", keepsShape: true, row: "timers", changes: [before(ROOM, GATE, ECHO)] },
-  { name: "remove-timer", keepsShape: false, row: "timers", changes: [remove(ROOM, FLOOD)] },
-  { name: "reorder-timers", keepsShape: true, row: "timers", changes: [swap(ROOM, FLOOD, COLLAPSE)] },
-  { name: "replace-timer", keepsShape: false, row: "timers", changes: [replace(ROOM, PATROL, ECHO)] },
+  { name: "add-timer", keepsShape: true, changes: [before(ROOM, GATE, ECHO)] },
+  { name: "remove-timer", keepsShape: false, changes: [remove(ROOM, FLOOD)] },
+  { name: "reorder-timers", keepsShape: true, changes: [swap(ROOM, FLOOD, COLLAPSE)] },
+  { name: "replace-timer", keepsShape: false, changes: [replace(ROOM, PATROL, ECHO)] },
   { name: "edit-interval", keepsShape: true, changes: [replace(ROOM, `"patrol"`, `"guards"`)] },
   {
     name: "edit-finished-timer",
@@ -309,7 +307,6 @@ export const edits = [
   {
     name: "edit-and-reorder-timers",
     keepsShape: true,
-    row: "timers",
     changes: [
       swap(ROOM, FLOOD, COLLAPSE),
       replace(ROOM, `"flood"`, `"the water rises"`),
@@ -320,7 +317,6 @@ export const edits = [
   {
     name: "entities-in-module",
     keepsShape: true,
-    row: "state in a module",
     isInBoth: true,
     changes: [
       create("components.ts", `export const Armor = { points: [] as number[] };\n`),
@@ -353,6 +349,6 @@ export const edits = [
   { name: "rename-method", keepsShape: true, changes: [rename("hurt", "takeDamage")] },
   { name: "rename-constant", keepsShape: true, changes: [rename("DAGGER", "KNIFE")] },
   { name: "rename-class", keepsShape: false, changes: [rename("Orc", "Brute")] },
-  { name: "rename-class-field", keepsShape: false, row: "renamed", changes: [rename("wounds", "injuries")] },
+  { name: "rename-class-field", keepsShape: false, changes: [rename("wounds", "injuries")] },
   { name: "rename-record-key", keepsShape: false, changes: [rename("gold", "coins")] },
 ];

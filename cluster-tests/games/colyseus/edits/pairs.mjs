@@ -10,7 +10,6 @@
 //   mustMove    the room has to move, unless the build is minified
 //   isInBoth    both releases have the edit
 //   excludes    edits that do not make sense together with it
-//   row         the kind of fault in release 0.4.0 that it should find
 import { readFileSync, readdirSync } from "node:fs";
 import { join, relative } from "node:path";
 import { BUILDS } from "./builds.mjs";

@@ -3,11 +3,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Room, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema } from "@colyseus/schema";
 import { block, load, newServer, place, serve } from "../server.mjs";
+import { Quest } from "./quest.mjs";
 import { typed } from "./typed.mjs";
 
 const { Node } = await load("quorate");
 const { attach, movable, save } = await load("quorate/colyseus");
-const { Quest } = await import(place.quest ?? "./quest.mjs");
 
 const next = (fields) => (place.isNext ? fields : {});
 const Pet = typed({ name: "string" }, class Pet extends Schema {});
@@ -144,10 +144,10 @@ function verifyClient({ req: { socket, headersDistinct, httpVersionMajor } }) {
 const server = await newServer({ transport: { verifyClient }, isStandaloneMatchMaker: place.isStandalone });
 for (const Game of [Simple, Cards, Stuck, Slow, Patient, Hall, Racing])
   server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
-if (!place.package) server.define("only", movable(Hall, { state: State, singleton: true }));
+server.define("only", movable(Hall, { state: State, singleton: true }));
 server.define("quest", movable(Quest));
 server.define("plain", Cards);
-if (!place.package) server.define("unheld", movable(Cards, { state: State, holdSeats: false }));
+server.define("unheld", movable(Cards, { state: State, holdSeats: false }));
 server.define("waiting", Waiting);
 attach(server, place.attach);
 

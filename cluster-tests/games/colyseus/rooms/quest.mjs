@@ -1,4 +1,4 @@
-// A room for `deploys.mjs` that holds closures, timers, constants, class instances and many similar entities.
+// A room for `upgrade-rooms.mjs` that holds closures, timers, constants, class instances and many similar entities.
 import { Room } from "@colyseus/core";
 import { MapSchema, Schema, type } from "@colyseus/schema";
 
