@@ -37,11 +37,6 @@ export type WarningCode =
    */
   | "QUORATE_LATE_VARIABLE"
   /**
-   * The addon is missing, so the process shares nothing with others. Install it for your platform, or run one process.
-   * With `NODE_ENV=production`, a node without `alone: true` throws instead.
-   */
-  | "QUORATE_NO_ADDON"
-  /**
    * Two games seem to share a fleet. Give each its own `cluster`. If they belong together, give them the same room
    * types.
    */
@@ -123,7 +118,7 @@ export type WarningCode =
    * screen may show what the crash has undone. Send the prompt again in `onReconnect`, or use `reliable`.
    */
   | "QUORATE_MESSAGES_NOT_UNDONE"
-  /** A room comes from an older quorate, which saved less. The warning stops once the upgrade is over. */
+  /** A room is restored from a save of quorate 0.5 or older, which holds less. Its next save is complete. */
   | "QUORATE_OLD_SAVE"
   /**
    * A request has failed, because its options exceed a limit. If your own client has sent them, send less, or raise the

@@ -13,11 +13,10 @@ const { optionsOf } = require("../internals/socket.io/server.cjs");
 const { Aside } = require("../hosting/store-hand-over.cjs");
 const { QuorateError } = require("../error.cjs");
 const { BOUND, Handle } = require("../handle.cjs");
-const { ServerReport } = require("../hosting/server-report.cjs");
 const { keepWhileReachable, noteClosing, prepareExit } = require("./closed-servers.cjs");
 const { StalledServers } = require("./stalled-servers.cjs");
 const { PASSING, backOff } = require("./messaging/backoff.cjs");
-const { CatchUp, REVISION } = require("./messaging/catch-up.cjs");
+const { CatchUp } = require("./messaging/catch-up.cjs");
 const { Channels, Kind, newUid } = require("./messaging/channels.cjs");
 const { Emitters } = require("./redis-emitter/emitters.cjs");
 const { Log, audienceOf } = require("./recovery/log.cjs");
@@ -45,13 +44,14 @@ const SEND_MAX_MS = 30_000;
 const POLL_MS = 5;
 /** The minimum interval between two prints of the same warning. */
 const WARNING_MS = 10_000;
+/** Only quorate 0.8.0 reads this. It takes a server without it for one that can neither catch up nor drop duplicates. */
+const REVISION = 2;
 
 /** @typedef {{ key: string, online: boolean, requestTimeoutMs: number, recoveryBytesMax: number }} Settings */
 /**
- * A row of the server table. `since` is the log index at which the server started. Servers of quorate 0.3 write neither
- * `revision` nor `node`, and those up to 0.5 no `sign`.
+ * A row of the server table. `since` is the log index at which the server started.
  *
- * @typedef {{ hasLog: boolean, online: boolean, revision?: number, since?: number, node?: string, sign?: import("../client/life-sign.cjs").Sign }} Peer
+ * @typedef {{ hasLog: boolean, online: boolean, revision: number, since?: number, node?: string, sign?: import("../client/life-sign.cjs").Sign }} Peer
  */
 /**
  * A message between servers. A numeric `type` is a Socket.IO `MessageType`, and a string is one of this adapter's own
@@ -89,7 +89,8 @@ class Fleet {
     /** The sequence number of this server's last message. */
     this.seq = 0;
     this.handle = handle;
-    this.serverState = sendsFor ? undefined : ServerReport.of(handle.shared).add();
+    /** @type {import("../hosting/server-report.cjs").ServerState | undefined} */
+    this.serverState = sendsFor ? undefined : handle.shared.servers.add();
     if (this.serverState) watchPort(server, this.serverState);
     // A handle runs its calls in order. Writes and reads get separate handles, so that pub/sub messages do not queue
     // behind calls that need a quorum.
@@ -221,24 +222,13 @@ class Fleet {
     return this.hasRecovery || this.readers > 0 || !this.isStarted;
   }
 
-  /**
-   * Returns whether any peer runs quorate 0.3 with recovery on (if `hasLog`) or off (otherwise).
-   *
-   * @param {boolean} hasLog
-   */
-  hasOlder(hasLog) {
-    return [...this.peers.values()].some((peer) => !peer.revision && peer.hasLog === hasLog);
-  }
-
   /** @param {Map<string, Peer>} peers */
   setPeers(peers) {
     const before = this.peers;
-    const hadOlder = this.hasOlder(false);
     this.peers = peers;
     this.stalledServers.notePeers();
     this.readers = [...peers.values()].filter(({ hasLog }) => hasLog).length;
     if (this.readers > 0) this.hasNotedUnlogged = false;
-    if (this.log && hadOlder !== this.hasOlder(false)) this.noteUnlogged();
     const gone = [...before.keys()].filter((uid) => !peers.has(uid));
     const lost = gone.filter((uid) => !this.closedPeers.delete(uid));
     if (gone.length > 0) this.requests.gone(gone, lost);
@@ -251,18 +241,13 @@ class Fleet {
    */
   noteUnlogged() {
     const { log, writer, outbox } = this;
-    if (this.hasNotedUnlogged || !this.hasCluster) return;
+    if (this.hasNotedUnlogged) return;
     this.hasNotedUnlogged = !log;
     log?.distrust();
     const message = { type: "unlogged", data: {} };
     this.writes.put(outbox.key, async () => {
       if (log || (await writer.command(["EXISTS", outbox.key], 0))) await outbox.append(this.uid + this.line(message));
     });
-  }
-
-  /** False on a platform without the addon. */
-  get hasCluster() {
-    return "connect" in this.handle.shared.native;
   }
 
   /** Rewrites the sessions and other recovery data after the database was flushed. */
@@ -286,7 +271,7 @@ class Fleet {
 
   /** Begins to receive, and makes this server known. Each step is left out if the server has stopped meanwhile. */
   async join() {
-    if (this.hasCluster && !this.isOver) this.own.node = (await this.handle.status({ withMembers: false })).node.id;
+    if (!this.isOver) this.own.node = (await this.handle.status({ withMembers: false })).node.id;
     if (!this.isOver) this.own.sign = await this.stalledServers.open();
     if (!this.isOver) await this.log?.start();
     this.own.since = this.log?.history;
@@ -489,7 +474,7 @@ class Fleet {
       // A reconnecting client names its last packet by an offset, which includes the log index and `this.seq`. This
       // packet does not advance the index, so advance `this.seq`, or it would share the previous packet's offset.
       this.seq += 1;
-      if (!this.hasOlder(false)) this.noteUnlogged();
+      this.noteUnlogged();
     }
     this.deliver(uid, seq, message);
   }

@@ -32,6 +32,8 @@ class Machine {
   constructor(world) {
     this.world = world;
     const machine = this;
+    // The monitor's thread would need the addon.
+    world.part("faults/monitor").Monitor.prototype.start = async () => () => {};
     const { prototype } = world.part("room/match").Match;
     const { adoptClaim } = prototype;
     prototype.adoptClaim = function (claim) {
@@ -117,7 +119,7 @@ class Machine {
 
   /** Ends the room as a crash would. Returns the function that lets it be restored, from a save that `edit` may change. */
   kill() {
-    const { pack, markOf, unpack } = this.world.part("save/format");
+    const { pack, unpack } = this.world.part("save/format");
     const [{ bytes }, claim] = [this.#safe, this.#claim];
     const isBehind = this.isCut || this.#safe !== this.#committed;
     this.#kills++;
@@ -131,7 +133,7 @@ class Machine {
       const saved = { ...unpack(bytes), ...(isBehind && { owner: undefined }), ...edit };
       if (!this.keepsEvidence) await this.world.part("faults/suspect").acquit(this.fleet.node, this.match.room.roomId);
       await claim.save(bytes);
-      await claim.release(pack(markOf(bytes), saved));
+      await claim.release(pack(saved));
       return true;
     };
   }

@@ -1,42 +1,7 @@
 // Drains one room during shutdown: keeps trying to move it until the deadline.
 //
-// `attach` and `drainSeconds` in `colyseus.d.ts` describe an ordinary deploy. These are the special cases.
-//
-// # Players
-//
-// - A player has only just joined. The room waits until that player's client would reconnect, and so does a process
-//   that forwards the player. Further joins wait for the room's next owner.
-// - `onDrop` or `onLeave` is awaiting `allowReconnection`, and has code after that. The new process runs the method
-//   again up to that `await`, and undoes what this second run did to the room. Effects outside the room before the
-//   `await`, such as a database write, happen twice. If the second run does not reach the `await`, the move fails, and
-//   a crash ends the match. If the method has taken objects out of the state that it may need, the room cannot move
-//   during the wait.
-// - The room ends before a player is back. If that player returns within five minutes, it gets the last 64 KiB of its
-//   messages and the close code, but not the last state.
-// - The stopping process only forwards a player. The player reconnects through another process, and the room notices
-//   nothing. This also works for rooms that are not movable.
-//
-// # No process takes the room
-//
-// - There is no other process. The room is saved for the next process that starts, provided that the cluster's state
-//   outlives this one, on its machine or in a store. That process must start before the clients give up.
-// - There is no other process, but DNS lists a container that is still starting. Without a store, the room keeps
-//   running, and moves when that process listens. If it does not listen in time, the room is saved as above, 4 s before
-//   `drainSeconds` end.
-// - The only other process has a blocked event loop. The room keeps running, and moves when that process recovers.
-//   Otherwise it is saved as above, 4 s before `drainSeconds` end, and after 30 s at the latest.
-// - The only other process refuses the room, and then ends. The room keeps running like any room that cannot move. If
-//   it has no `onBeforeShutdown`, and there is still no other process 4 s before `drainSeconds` end, it is saved as
-//   above.
-// - The new container cannot reach the old one, and there is a store. The old one hands over through the store before
-//   its signal (`through-store.cjs`). It saves all movable rooms, and their players reconnect once the platform's proxy
-//   has switched. Rooms that cannot move play on. Matchmaking requests that still reach it are redirected to the same
-//   address once a second, and fail with 503 after 19 s. If the new container fails, the old one takes the rooms back.
-// - The cluster is unavailable, or the successor is too slow. When `drainSeconds` end, the process saves the room if it
-//   can, and exits. Another process restores the room from its last save, as after a crash.
-//
-// No rooms move to a standalone matchmaker. On a platform without the native addon, rooms run normally, and end with
-// their process.
+// `attach` and `drainSeconds` in `colyseus.d.ts` describe an ordinary deploy, and `docs/rooms/special-cases.md` the
+// others, such as one in which no process takes the room.
 //
 // Invariant: a room ends only if it cannot move. If merely the cluster or the successors are unavailable, it is left to
 // whichever process can restore it later, as after a crash.
@@ -157,8 +122,7 @@ async function tryToMove(match, attempts) {
     lifecycle.deadline - performance.now(),
   );
   if (!others) return true;
-  const ring = Ring.of(others, match.family);
-  const heirs = ring.line(room.roomId);
+  const heirs = Ring.of(others, match.family).line(room.roomId);
   const { heir, areAllStalled } = await chooseHeir(heirs, others, attempts);
   const isAlone = others.size === 0 || areAllStalled;
   if (isAlone && (await isSaferHere(fleet, attempts))) {
@@ -170,12 +134,10 @@ async function tryToMove(match, attempts) {
       "the other processes have another db or keyPrefix, so the rooms of this one wait for a process with its own";
     warnOnce("QUORATE_OTHER_KEYS", text);
   }
-  const hasOlder = Ring.of(others, match.kind).ids.some((id) => !ring.indexes.has(id));
   try {
     if (heir)
       await new Departure(match).to(new RemoteArrival(fleet.node, lifecycle, heir, String(others.get(heir)?.node)));
-    else if (hasOlder || isAlone || (lifecycle.hasCrashed && heirs.length === 0))
-      await new Departure(match).release(hasOlder);
+    else if (isAlone || (lifecycle.hasCrashed && heirs.length === 0)) await new Departure(match).release();
     else if (heirs.length === 0) {
       attempts.isMisfit = true;
       match.reportObstacle("no other process has this type of room with the same 'version' and line of Colyseus");
@@ -184,7 +146,7 @@ async function tryToMove(match, attempts) {
     const isPassing = error instanceof Busy || isOutage(error);
     if (!isPassing) match.reportObstacle(messageOf(error));
     if (!isPassing) attempts.isLate = error instanceof Timeout;
-    attempts.isMisfit ||= error instanceof Refusal || (!heir && hasOlder && error instanceof Obstacle);
+    attempts.isMisfit ||= error instanceof Refusal;
     const count = refusals.get(heir ?? "")?.count ?? 0;
     const ms =
       error instanceof Obstacle || isPassing ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
@@ -194,7 +156,7 @@ async function tryToMove(match, attempts) {
       attempts.misfits.set(others.get(heir)?.release ?? heir, askAt);
     }
   }
-  return heirs.length > 0 || hasOlder || others.size === 0;
+  return heirs.length > 0 || others.size === 0;
 }
 
 /**
@@ -206,7 +168,7 @@ async function tryToMove(match, attempts) {
 async function leaveBehind(match) {
   const { fleet } = match;
   const release = () =>
-    new Departure(match, true).release(false).then(
+    new Departure(match, true).release().then(
       () => undefined,
       (error) => error ?? true,
     );
@@ -257,7 +219,7 @@ async function isLastInDevelopment({ lifecycle, outage, processes }) {
 async function releaseAtOnce(match) {
   // A room that was just restored is paused while its players return, and cannot be saved until then.
   await until(() => !match.activity.isPaused, RETURN_MS);
-  await new Departure(match, true).release(false).catch((error) => {
+  await new Departure(match, true).release().catch((error) => {
     if (!(error instanceof Busy)) match.reportObstacle(messageOf(error));
   });
 }
@@ -272,7 +234,6 @@ async function drain(match, onBeforeShutdown) {
   const isHere = () => status.stage === "playing" && !status.isEnding;
   const endAsColyseusDoes = async () =>
     void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
-  if (!fleet.hasCluster) return endAsColyseusDoes();
   lifecycle.allowTimeToMove();
   if (await isLastInDevelopment(fleet)) {
     // Do not save in tests, or the room would be restored in the next test suite.

@@ -20,7 +20,6 @@ const { Origin } = require("../../graph/analyze/origin.cjs");
 const { Reader, isOtherRelease } = require("../../graph/serialize/reader.cjs");
 const { Writer } = require("../../graph/serialize/writer.cjs");
 const { Misfit, migrate, refuseMisfit } = require("./migration.cjs");
-const { outlineOf } = require("./legacy-outline.cjs");
 const { SchemaChanges } = require("../state/schema-changes.cjs");
 const { findStale, hashesOf, withoutVarying } = require("./stale-data.cjs");
 const { Task, cancelTask, taskOf } = require("../tasks/tasks.cjs");
@@ -30,11 +29,14 @@ const { warnOnce } = require("../../warnings.cjs");
 /** @typedef {import("../tasks/initial-tasks.cjs").Birth} Birth */
 /** @typedef {import("../../../colyseus.js").Difference} Difference */
 /**
- * A saved graph. `births` describes the tasks that `onCreate` started, and `born` has their keys. quorate 0.4 knows
- * only `born`. `leftOut` is the `leaveOut` option of the release that wrote the save. `firsts` has the hashes of the
- * data that `onCreate` made, and is missing up to quorate 0.5.
+ * A saved graph.
  *
- * @typedef {{ graph: Graph, born: string[], births?: Birth[], leftOut?: string[], firsts?: string[] }} SavedContents
+ * @typedef {object} SavedContents
+ * @property {Graph} graph
+ * @property {Birth[]} births the tasks that `onCreate` has started
+ * @property {string[]} born their keys
+ * @property {string[]} leftOut the `leaveOut` option of the release that wrote the save
+ * @property {string[]} firsts the hashes of the data that `onCreate` has made
  */
 
 const ENTRY = /^entry (.*?) of (.*)$/s;
@@ -101,8 +103,6 @@ class Contents {
   #born = new Map();
   /** @type {Array<{ work: () => void, isLast: boolean }>} */
   #whenAttached = [];
-  /** The `outlineOf` digest right after `onCreate`, which `isOnlyState` compares against. */
-  #firstOutline = "";
   #rewound = 0;
   /** The last `rewoundCount`. @type {number | undefined} */
   #lastRewound;
@@ -284,9 +284,7 @@ class Contents {
       const { key } = birth;
       // Objects are matched by their path, which starts with the task's key. So a matched task takes the saved key, and
       // an unmatched one must not collide with any saved key.
-      birth.key =
-        pairs.get(birth)?.key ??
-        (saved?.births && saved.born.includes(key) ? `${key} of ${classes.program.digest}` : key);
+      birth.key = pairs.get(birth)?.key ?? (saved?.born.includes(key) ? `${key} of ${classes.program.digest}` : key);
       if (birth.key !== key) birth.order = key;
       tasks[at].key = birth.key;
       if (pairs.has(birth)) this.#paired.add(tasks[at].callback);
@@ -294,15 +292,14 @@ class Contents {
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
     this.#rewound = this.internals.rewoundCount(this.self) ?? 0;
     this.size.begin(true);
-    const first = this.#write(true);
-    this.#firstOutline = outlineOf(first);
-    if (saved?.leftOut?.length) {
+    const first = this.#writeFirst();
+    if (saved?.leftOut.length) {
       // Until `restore` ends, also leave out what the save did. Those fields would otherwise look deleted.
       this.leaveOut = new Set([...this.leaveOut, ...saved.leftOut]);
       this.#updateAnchors();
     }
     this.endCreation();
-    const hashes = first.writer.isTooLarge ? new Map() : withoutVarying(this.#hashData(), classes);
+    const hashes = first.isTooLarge ? new Map() : withoutVarying(this.#hashData(), classes);
     this.#firsts = [...hashes.values()];
     // The restore replaces what was measured.
     if (saved) this.size.reset();
@@ -329,8 +326,8 @@ class Contents {
     }
   }
 
-  /** Warns of saved data that hides what `onCreate` makes now. @param {string[] | undefined} firsts those of the save */
-  #reportStale(firsts = []) {
+  /** Warns of saved data that hides what `onCreate` makes now. @param {string[]} firsts those of the save */
+  #reportStale(firsts) {
     const { paths, unchanged } = findStale(firsts, this.#hashes, () => this.#hashData());
     this.#firsts = unchanged;
     this.#hashes = new Map();
@@ -351,7 +348,7 @@ class Contents {
    * @returns {Map<Birth, Birth | undefined>}
    */
   #pair(tasks, saved) {
-    const { births = [] } = saved;
+    const { births } = saved;
     const [classes, graph] = comparable(this.classes, saved.graph);
     if (!this.isOtherRelease || !graph.code) {
       const byOrder = new Map(births.map((birth) => [birth.order ?? birth.key, birth]));
@@ -377,10 +374,12 @@ class Contents {
     return { roots, writer };
   }
 
-  #write(isFirst = false) {
+  /** Writes the room as `onCreate` has made it, which records the origin of its objects. Returns the writer. */
+  #writeFirst() {
     return this.classes.closures.atOnce(() => {
       const { roots, writer } = this.#beginWrite();
-      return { graph: isFirst ? writer.writeFirst(roots) : writer.write(roots), writer };
+      writer.writeFirst(roots);
+      return writer;
     });
   }
 
@@ -459,14 +458,6 @@ class Contents {
       ofModules,
       this.seats.obstacle,
     ].filter((text) => typeof text === "string");
-  }
-
-  /**
-   * Returns whether everything but the schema state is unchanged since `onCreate`, so that saving only the state loses
-   * nothing.
-   */
-  isOnlyState() {
-    return this.#firstOutline !== "" && outlineOf(this.#write()) === this.#firstOutline;
   }
 
   /**

@@ -4,8 +4,8 @@
 // The names depend on traversal order, and are valid only within one build. For another build, `identity.cjs` finds a
 // value from the `Route`s recorded here.
 //
-// Invariant: the index is built before the first room, and the same code gives the same names and digest as in quorate
-// 0.4.
+// Invariant: the index is built before the first room, and the same code gives the same names and digest in every
+// release of quorate, because stored saves have them.
 "use strict";
 
 const { EventEmitter } = require("node:events");
@@ -13,7 +13,7 @@ const { types } = require("node:util");
 const { inspectAll } = require("../reflect/declarations.cjs");
 const { Home } = require("../reflect/home.cjs");
 const { firstScopesOf, scopeWith, scopesOf, scriptOf } = require("../../internals/node/inspector.cjs");
-const { onceTarget } = require("../../internals/node/once.cjs");
+const { onceWrapper } = require("../../internals/node/once.cjs");
 const { packageOfFile } = require("../reflect/packages.cjs");
 const { digestOf, isNative, methodsOf, textOf } = require("../reflect/source.cjs");
 const { StartValues } = require("../reflect/start-values.cjs");
@@ -160,7 +160,7 @@ class Program {
     for (const [name, method] of methodsOf(console)) this.#name(method, `console.${name}`, "");
     for (const symbol of [Symbol.iterator, Symbol.toStringTag, ...Object.getOwnPropertySymbols(new EventEmitter())])
       this.#name(symbol, String(symbol), "");
-    this.#name(onceTarget(), "global once", "");
+    this.#name(onceWrapper, "global once", "");
     for (const [value, role] of this.names) this.#route(value, { role });
     for (const [name, value, role = name] of roots) this.#add(value, name, "", 1, { role });
     for (const search of this.#queue) {
@@ -272,8 +272,7 @@ class Program {
     if (isOpen && this.isRoomData(value)) return;
     if (isOpen && typeof value === "function" && textOf(value).startsWith("class") && typeof value.name === "string")
       wish = value.name || wish;
-    // Append a digest of the property names to a short, possibly minified name. Saves of quorate 0.4 use the same
-    // scheme.
+    // Append a digest of the property names to a short, possibly minified name.
     if (
       isOpen &&
       wish.length <= 2 &&
@@ -343,7 +342,7 @@ class Program {
   /** @param {Function} code @param {string} name @param {Function} Class */
   #searchText(code, name, Class) {
     if (this.homes.size >= FUNCTIONS_MAX) return;
-    // The game's own packages are never cut off. They count, so that libraries are cut off where quorate 0.6 does it.
+    // The game's own packages are never cut off. They count all the same, or the digest in stored saves would change.
     const source = packageOfFile(this.#fileOf(code));
     if (source && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX && !source.isOfGame) return;
     const home = new Home(code, name, Class, this);
