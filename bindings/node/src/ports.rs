@@ -9,8 +9,8 @@ use napi::Result;
 use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
-use quorate::adapters::{PrivateRedis, http, resp};
-use quorate::internal::Ports;
+use quorate::adapters::PrivateRedis;
+use quorate::internal::{Ports, http, resp};
 use serde_json::{Value as Json, json};
 
 use crate::call_queue::Stage;

@@ -144,7 +144,7 @@ class Calls {
   start(processId, joins) {
     const { handle } = this.#presence;
     this.stop();
-    // The addon of an earlier release, and the node in JavaScript, lack what this needs.
+    // The in-memory node of the tests has no links.
     if (this.#isForbidden || !handle.lane.trySeek) return;
     this.joins = joins;
     const self = { processId, checksSeats: joins !== undefined };

@@ -88,7 +88,6 @@ class RoomQueue {
     const [{ join }] = this.#waiting;
     const filledRooms = this.#countFilledRooms();
     const found = await this.steps.seek(join, [...join.refused, ...this.#filled.splice(0)], filledRooms === 0);
-    if (found.isUnsupported) return this.#waiting.splice(0).forEach(({ resolve }) => resolve(found));
     if (found.row) {
       this.#endTurn(seatsOf(found.row));
       return this.#offer(found.row, seatsOf(found.row), found.isCurrent ? asking : undefined);

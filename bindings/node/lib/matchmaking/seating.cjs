@@ -34,23 +34,6 @@
 // it. It only avoids needless rooms. As in Colyseus it expires after a second, so a holder that dies delays the players
 // of its filter by that much. `room-queue.cjs` lets joins share a search, and `new-rooms.cjs` releases the lock.
 //
-// # Where Colyseus' own steps remain
-//
-// - The game has a movable room. A room's next process must get the calls that the last one has missed, so all calls
-//   are published.
-// - Colyseus is 0.15 or inside a bundle, or its joins have code that this release does not know, as after a patch.
-// - The game has replaced `getFilterOptions`, or changes the conditions on their way to the driver.
-// - The fleet has more than 32 nodes, and therefore no links. Calls are published, and searches are linearizable. A new
-//   room still takes the shorter steps.
-// - The room is in a process without a link, such as one that uses the Redis port. That process checks no seat, so
-//   the search is linearizable.
-// - A filter value or a sort order can be compared only in JavaScript, so the replica cannot choose the room.
-// - A function around `findOne` awaits the listing. It may read the count of clients, or reject the room.
-// - The cluster is halted, a process does not answer (`unresponsive.cjs`), or the node's gateway is too old.
-//
-// With Colyseus' own steps, a join takes two round trips and a creation eight, and each takes one more while something
-// reads `clients`. Messages wait for the earlier writes of their presence, including the unlock that ends a creation.
-//
 // Invariants: a room from a copy is tried only if its process checks the seat. Only a current read shows that there is
 // no room.
 "use strict";
@@ -66,8 +49,6 @@ const { matchesPlainly } = require("./search.cjs");
 
 /** After this many refusals, a join goes on in Colyseus' way. */
 const REFUSALS_MAX = 256;
-/** How long joins take their usual steps, after the node's gateway has turned out to be too old for these. */
-const OLD_GATEWAY_MS = 10_000;
 /** A room with fewer free seats is searched for each time, so that the players of all processes fill the same one. */
 const LARGE_SEATS_MIN = 16;
 /** How many such rooms are remembered, and the longest conditions for one, in characters. */
@@ -126,7 +107,6 @@ class Seating {
   #unplaced = new Map();
   /** Whether the last room that was found is in a process that checks no seats. The next one then likely is too. */
   #prefersCurrent = false;
-  #oldGatewayAt = -Infinity;
   /** @type {Promise<unknown>} */
   #lastCheck = Promise.resolve();
   /** The JSON with which each listing of this process was last written, unless it was removed since. @type {WeakMap<object, string>} */
@@ -143,7 +123,23 @@ class Seating {
   }
 
   /**
-   * Returns the join that has made a search, unless it must take Colyseus' usual steps.
+   * Returns the join that has made a search, unless it must take Colyseus' own steps. Some or all of those remain in
+   * these cases:
+   *
+   * - The game has a movable room. A room's next process must get the calls that the last one has missed, so all calls
+   *   are published.
+   * - Colyseus is 0.15 or inside a bundle, or its joins have code that this release does not know, as after a patch.
+   * - The game has replaced `getFilterOptions`, or changes the conditions on their way to the driver.
+   * - The fleet has more than 32 nodes, and therefore no links. Calls are published, and searches are linearizable. A new
+   *   room still takes the shorter steps.
+   * - The room is in a process without a link, such as one that uses the Redis port. That process checks no seat, so
+   *   the search is linearizable.
+   * - A filter value or a sort order can be compared only in JavaScript, so the replica cannot choose the room.
+   * - A function around `findOne` awaits the listing. It may read the count of clients, or reject the room.
+   * - The cluster is halted, or a process does not answer (`unresponsive.cjs`).
+   *
+   * With Colyseus' own steps, a join takes two round trips and a creation eight, and each takes one more while something
+   * reads `clients`. Messages wait for the earlier writes of their presence, including the unlock that ends a creation.
    *
    * @param {NodeJS.CallSite} site
    * @param {Record<string, any>} conditions
@@ -154,8 +150,7 @@ class Seating {
     const join = this.internals.joinAt(site, conditions);
     const { driver } = this;
     if (!join || !this.calls.isActive || !driver.unresponsive.isEmpty || this.calls.isSuspended()) return undefined;
-    if (Phases.of(driver.handle.shared).isHalted || performance.now() - this.#oldGatewayAt < OLD_GATEWAY_MS)
-      return undefined;
+    if (Phases.of(driver.handle.shared).isHalted) return undefined;
     /** @type {import("./search.cjs").Search} */
     const search = driver.plan(conditions, sort);
     // The addon would sort by metadata, which Colyseus 0.16 does not.
@@ -298,10 +293,6 @@ class Seating {
       ...join.search.words,
       JSON.stringify({ refused, accuracy, lock }),
     );
-    if (!found) {
-      this.#oldGatewayAt = performance.now();
-      return { isUnsupported: true };
-    }
     const [text, holdsLock, counts] = found;
     const row = text === null ? undefined : JSON.parse(text);
     this.#remember(join.search.words[0], row);
