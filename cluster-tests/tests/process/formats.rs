@@ -238,7 +238,7 @@ async fn continues_from_the_store_of_each_format() -> Outcome {
         check_store("0f0a6820", &[]),
         check_store("7600ec40", &[]),
         check_store("1a72aa93", &[("NODE_ENV", "production")]),
-        check_store("5443e9fa", &[]),
+        check_store("5443e9fa", &[("NODE_ENV", "production")]),
     )
     .map(drop)
 }
