@@ -77,7 +77,7 @@ class ClusterDriver {
     if (this.handle.shared) noteDriver(this.handle);
     this.handle.shared?.starting.noteDriver();
     this.booted = false;
-    this.unresponsive = new Unresponsive(this.handle.shared);
+    this.unresponsive = Unresponsive.of(this.handle.shared);
     /** Whether the game may look at `clients` in the results of Colyseus' own searches, as a subclass can. */
     this.showsCounts = this.findOne !== ClusterDriver.prototype.findOne;
   }

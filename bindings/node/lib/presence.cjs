@@ -22,6 +22,7 @@ const { Ports } = require("./client/ports.cjs");
 const { checkReply } = require("./process/projects.cjs");
 const { surviveOutages } = require("./matchmaking/unhandled-rejections.cjs");
 const { ROOM_COUNTS, RoomCounts, writeCount } = require("./matchmaking/room-counts.cjs");
+const { Unresponsive } = require("./matchmaking/unresponsive.cjs");
 const { open } = require("./shared.cjs");
 const { warn } = require("./warnings.cjs");
 
@@ -332,7 +333,12 @@ class ClusterPresence extends Leaderboard {
     const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
     if (key !== ROOM_COUNTS) return written;
     const kept = this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field));
-    return isEnding ? this.phases.unlessHalted(kept, false) : kept;
+    if (isEnding) return this.phases.unlessHalted(kept, false);
+    const followsTimeout = isCalledByColyseus();
+    const isRemoved = await kept;
+    // If the count was already gone, Colyseus 0.16 does not tell the driver of the failed health check.
+    if (followsTimeout && !isRemoved) Unresponsive.of(this.handle.shared).add(field);
+    return isRemoved;
   }
 
   hlen(key) {

@@ -22,6 +22,9 @@ const COMMON = new Set(["name", "locked", "private"]);
 /** Returns whether a search has `filterBy` values. @param {object} conditions */
 const isFiltered = (conditions) => Object.keys(conditions).some((name) => !COMMON.has(name));
 
+/** @type {WeakMap<object, Unresponsive>} */
+const byNode = new WeakMap();
+
 class Unresponsive {
   /** When each process failed its health check, by process id. @type {Map<string, number>} */
   #since = new Map();
@@ -32,6 +35,11 @@ class Unresponsive {
   /** @param {any} shared */
   constructor(shared) {
     this.shared = shared;
+  }
+
+  /** Returns the list that the presences and the drivers of a node share. @param {any} shared */
+  static of(shared) {
+    return shared ? byNode.getOrInsertComputed(shared, () => new Unresponsive(shared)) : new Unresponsive(shared);
   }
 
   get isEmpty() {
