@@ -32,48 +32,27 @@ impl Job {
         self.consistency == Consistency::Local && !self.request.is_write()
     }
 
-    pub(super) fn can_be_batched(&self, node: &Node) -> bool {
-        let publishes_directly = match &self.request {
-            Request::One(operation) => message_of(operation).is_some(),
-            Request::Transaction { operations, .. } => {
-                operations.iter().any(|it| message_of(it).is_some()) && !node.logs_messages()
-            }
-        };
-        !(publishes_directly || self.is_blocking() || self.is_local())
+    pub(super) fn can_be_batched(&self) -> bool {
+        let is_message = matches!(&self.request, Request::One(it) if message_of(it).is_some());
+        !(is_message || self.is_blocking() || self.is_local())
     }
 
     /// Runs the job. Returns its reply, with a receipt for a blocking pop.
     pub(super) async fn run(self, node: &Node) -> Result<(Reply, Option<Receipt>)> {
         ready(node).await?;
-        if self.can_be_batched(node) {
-            return Ok((execute_one(node, self.request).await?, None));
-        }
         if self.is_local() && !self.is_blocking() {
             let mut replies = node.read(&[self.request], Consistency::Local).await?;
             return Ok((replies.pop().ok_or(node::Error::Stopped)?, None));
         }
         match self.request {
-            Request::One(operation) => match message_of(&operation) {
-                Some(message) => publish(node, message).map(|()| (Reply::Ok, None)),
-                None => wait(node, operation).await,
-            },
-            Request::Transaction { watched, operations } => {
-                // Below feature level 3 the log cannot carry messages, so publish them after the
-                // writes.
-                let indexed = operations.iter().map(|it| message_of(it).cloned()).enumerate();
-                let messages: Vec<_> =
-                    indexed.filter_map(|(index, it)| Some((index, it?))).collect();
-                let operations = operations.into_iter().filter(|it| message_of(it).is_none());
-                let request = Request::Transaction { watched, operations: operations.collect() };
-                let mut reply = execute_one(node, request).await?;
-                if let Reply::Array(replies) = &mut reply {
-                    for (index, message) in messages {
-                        publish(node, &message)
-                            .map_err(|error| error.with_effect(Effect::Applied))?;
-                        replies.insert(index.min(replies.len()), Reply::Ok);
-                    }
-                }
-                Ok((reply, None))
+            Request::One(operation) if operation.command.is_blocking() => {
+                wait(node, operation).await
+            }
+            Request::One(operation) if let Some(message) = message_of(&operation) => {
+                publish(node, message).map(|()| (Reply::Ok, None))
+            }
+            request @ (Request::One(_) | Request::Transaction { .. }) => {
+                Ok((execute_one(node, request).await?, None))
             }
         }
     }

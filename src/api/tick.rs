@@ -231,7 +231,7 @@ async fn run_worker(node: Node, mut queue: mpsc::Receiver<QueuedCall>) {
         }
         let mut batch = Vec::new();
         for queued in calls.drain(..) {
-            if queued.job.can_be_batched(&node) {
+            if queued.job.can_be_batched() {
                 batch.push(queued);
                 continue;
             }

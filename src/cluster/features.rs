@@ -51,7 +51,7 @@ pub(super) async fn run(shared: Arc<Replica>) {
     loop {
         shared.publish_settings();
         let current = (*levels.borrow_and_update(), changes.borrow_and_update().in_effect);
-        if current.0 > Level::V0_2 {
+        if current.0 > Level::MINIMUM {
             shared.log.set_first_level(None);
         }
         if current.0 != level {

@@ -31,7 +31,7 @@ impl Consensus {
     }
 
     /// Waits until every node with a session has applied all committed entries. Returns the names
-    /// of the nodes that did not confirm in time. Requires feature level 3.
+    /// of the nodes that did not confirm in time.
     pub async fn wait_all_applied(&self) -> Vec<String> {
         let replica = &self.shared.replica;
         // A write's reply can arrive before the applied index includes that write.

@@ -150,7 +150,6 @@ export interface Sortable {
  *   bridge that writes back to a Redis, or a stored script or library whose code contains `roomcaches`. Deferring stops
  *   just after `CLIENT TRACKING`, and about a second after Rust's `Node::set_notify_flags`.
  * - `cluster.session_timeout` is more than half of `consensus.request_timeout`.
- * - The cluster is below feature level 5.
  *
  * The hash `colyseus:deferred` lists the nodes that defer counts. Do not modify it. Deferring is briefly visible in
  * three cases:

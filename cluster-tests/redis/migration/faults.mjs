@@ -152,16 +152,6 @@ await test("a promotion needs force if the cluster lacks something, or Redis is 
   assert.equal(await bridge.client.get("kept"), "v");
 });
 
-await test("a cluster that is held at level 2 refuses the newer commands of Redis, and follows the others", async () => {
-  const [old, config] = [await redis(), join(folder(), "level.toml")];
-  writeFileSync(config, "[cluster]\nfeature_level_max = 2\n");
-  const bridge = await following(old, ["--config", config]);
-  await old.client.multi().pfadd("visitors", "ann").geoadd("places", 1, 2, "home").exec();
-  await assert.rejects(bridge.follow("--promote"), /refused 1 keys or commands/);
-  await bridge.follow("--promote", "--force");
-  assert.deepEqual(await bridge.client.keys("*"), ["places"]);
-});
-
 await test("a bridge removes no keys that were there before it", async () => {
   const [old, first] = [await redis(), await node(["serve"])];
   await Promise.all([old, first].map((server) => server.client.set("k", server.port)));

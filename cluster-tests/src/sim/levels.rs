@@ -17,6 +17,8 @@ use super::world::World;
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 /// Processes that start before this time act as the old release.
 const OLD_RELEASE_UNTIL: Duration = Duration::from_secs(2);
+/// The highest feature level of the old release.
+const OLD_LEVEL: Level = Level::V0_5;
 
 /// How the upgraded processes differ from the initial ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,20 +38,13 @@ impl World {
         let cluster = &mut config.cluster;
         cluster.feature_level_wait = Duration::from_secs(1);
         if self.now < OLD_RELEASE_UNTIL {
-            cluster.played_level = (number < self.setup.nodes).then_some(self.old_level());
+            cluster.played_level = (number < self.setup.nodes).then_some(OLD_LEVEL);
         } else if upgrade == Upgrade::ProgramAndTimes && self.elections() > 0 {
-            // At level 2, a node with other timings is refused unless it can adopt an existing
-            // cluster's.
+            // The nodes that found a cluster must have the same timings.
             cluster.heartbeat_interval = cluster.heartbeat_interval * 4 / 5;
             cluster.election_timeout_min = cluster.election_timeout_min * 4 / 5;
             cluster.election_timeout_max = cluster.election_timeout_max * 4 / 5;
         }
-    }
-
-    /// Returns the highest feature level of the old release.
-    fn old_level(&self) -> Level {
-        let is_recent = self.setup.upgrade != Some(Upgrade::AllButOne) && self.setup.seed % 2 == 1;
-        if is_recent { Level::V0_3 } else { Level::V0_2 }
     }
 
     fn old_processes(&self) -> Vec<usize> {
@@ -77,7 +72,7 @@ impl World {
     pub(super) fn check_levels(&mut self) {
         for number in self.old_processes() {
             let has_risen = |(_, status): &(usize, Status)| {
-                status.raft.role == Role::Leader && status.cluster.level > self.old_level().number()
+                status.raft.role == Role::Leader && status.cluster.level > OLD_LEVEL.number()
             };
             let Some((_, leader)) = self.statuses().into_iter().find(has_risen) else { return };
             let entry = leader.members.iter().find(|it| Some(it.id) == self.states[number].id);

@@ -55,7 +55,7 @@ impl Setup {
             self.light = Some(Light { replicas, founders: self.machines(), never, pin_percent });
             return self;
         }
-        (self.upgrade, self.has_newer_commands) = (None, true);
+        self.upgrade = None;
         // A node with a disk always has a copy, so only a spare can change its role there.
         let replicas = self.voters_target + u16::from(odds(rng, 50) || self.is_durable);
         let (founders, never) = (usize::from(self.voters_target), rng.below(3));

@@ -105,8 +105,9 @@ pub(super) fn unsettled_reason(world: &World) -> Option<String> {
     {
         return Some(format!("n{number} knows of {} sessions", status.sessions));
     }
-    let is_low = statuses.iter().any(|(_, status)| status.cluster.level < 3);
-    if world.setup.has_newer_commands && is_low {
+    let is_low =
+        statuses.iter().any(|(_, status)| status.cluster.level < status.cluster.level_supported);
+    if world.setup.has_newer_commands && world.setup.upgrade.is_none() && is_low {
         return Some("the feature level has not risen".to_owned());
     }
     world.unsettled_roles()

@@ -136,15 +136,13 @@ pub struct Setup {
     pub fault_every: u64,
     /// The client workloads.
     pub workloads: Vec<Workload>,
-    /// Whether processes push jobs to each other and wait for them. Without an upgrade, they also
-    /// compete for claims.
+    /// Whether processes push jobs to each other and wait for them, and compete for claims.
     pub has_jobs: bool,
     /// Whether clients send occasional bursts of register operations.
     pub has_rushes: bool,
-    /// Whether each process changes and follows one shared hash. Ignored during an upgrade.
+    /// Whether each process changes and follows one shared hash.
     pub has_followers: bool,
-    /// Whether clients use level 3 commands. Off during upgrades, where they would raise the level
-    /// early.
+    /// Whether clients use level 3 commands.
     pub has_newer_commands: bool,
     /// The eviction policy, if any. Only keys with a TTL are evicted, and checked keys then have
     /// none.
@@ -227,7 +225,7 @@ impl Setup {
             has_followers: odds(&mut jobs, 60),
             has_leader_lease: !has_freezes || odds(&mut machines, 40),
             upgrade: weighted(&mut root.fork(), &upgrades).flatten(),
-            has_newer_commands: false,
+            has_newer_commands: true,
             eviction: None,
             clients: 1 + load.below(3),
             rate: 30 + load.below(51) as u64,
@@ -237,8 +235,7 @@ impl Setup {
         setup.faults.extend(has_freezes.then_some(Kind::Freeze));
         // A relocation differs from a move only if a neighbour can see the old lock.
         setup.faults.extend((is_durable && is_one_machine).then_some(Kind::Relocate));
-        setup.has_newer_commands = setup.upgrade.is_none();
-        if setup.has_newer_commands && !setup.workloads.contains(&Workload::Expiry) {
+        if !setup.workloads.contains(&Workload::Expiry) {
             setup.eviction = random_eviction(&mut root.fork());
         }
         if is_pair { setup.into_pair() } else { setup }

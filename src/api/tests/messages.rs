@@ -44,18 +44,14 @@ async fn slow_subscriber_gets_loss_error_then_newest_messages() -> Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transaction_publishes_only_if_applied_at_any_feature_level() -> Result<()> {
-    for level_max in [None, Some(2)] {
-        let mut config = Config::default();
-        config.cluster.feature_level_max = level_max;
-        let [db, other, _] = cluster(config).await;
-        let mut news = other.subscribe::<String>("news").await?;
-        let watch = db.watch("n").await?;
-        db.incr("n").await?;
-        assert_eq!(watch.transaction((db.publish("news", "no"), db.incr("n"))).await?, None);
-        let calls = (db.publish("news", "one"), db.incr("n"), db.publish("news", "two"));
-        assert_eq!(db.transaction(calls).await?, ((), 2, ()));
-        assert_eq!([next(&mut news).await?, next(&mut news).await?], ["one", "two"]);
-    }
+async fn transaction_publishes_only_if_applied() -> Result<()> {
+    let [db, other, _] = cluster(Config::default()).await;
+    let mut news = other.subscribe::<String>("news").await?;
+    let watch = db.watch("n").await?;
+    db.incr("n").await?;
+    assert_eq!(watch.transaction((db.publish("news", "no"), db.incr("n"))).await?, None);
+    let calls = (db.publish("news", "one"), db.incr("n"), db.publish("news", "two"));
+    assert_eq!(db.transaction(calls).await?, ((), 2, ()));
+    assert_eq!([next(&mut news).await?, next(&mut news).await?], ["one", "two"]);
     Ok(())
 }

@@ -90,8 +90,7 @@ fn accepts(shared: &Light, is_urgent: bool) -> bool {
     let recovery = &shared.recovery;
     let can_serve = replica.is_member()
         && matches!(replica.engines.phase(), Phase::Running(_))
-        && replica.state.role.get() == LocalRole::Replica
-        && replica.state.level() >= Level::V0_4;
+        && replica.state.role.get() == LocalRole::Replica;
     can_serve
         && (is_urgent || recovery.is_current() && recovery.has_leader() && !shared.is_closing())
 }

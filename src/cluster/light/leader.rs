@@ -64,8 +64,8 @@ async fn answer_light(shared: &Light, call: LightCall) -> Answer {
     if !replica.is_leader() || replica.state.is_light() {
         return Answer::NotLeader { leader: requests.observers.leader() };
     }
-    if replica.state.level() < Level::V0_4 {
-        return refused("light nodes need feature level 4");
+    if replica.state.level() < Level::MINIMUM {
+        return refused("the feature level has not risen yet");
     }
     match call {
         LightCall::Open { nonce, node, placement, role } => {

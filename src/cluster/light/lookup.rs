@@ -102,7 +102,6 @@ impl Light {
         let has_leader =
             replica.light_leader().is_some() || recovery.has_leader() && recovery.is_current();
         let is_following = replica.state.is_following();
-        let level = replica.state.level();
         let gateways = replica
             .state
             .roster
@@ -112,24 +111,22 @@ impl Light {
             .take(REFERRALS_MAX)
             .map(|it| (it.node, it.placement.clone()))
             .collect();
-        let needs_copy = has_leader && level < Level::V0_4;
-        let advice =
-            if needs_copy || is_following && lookup.can_follow && self.admit(lookup, has_leader) {
-                Advice::Follow
-            } else if has_leader {
-                Advice::Attach
-            } else if is_following {
-                Advice::Wait
-            } else {
-                Advice::None
-            };
+        let advice = if is_following && lookup.can_follow && self.admit(lookup, has_leader) {
+            Advice::Follow
+        } else if has_leader {
+            Advice::Attach
+        } else if is_following {
+            Advice::Wait
+        } else {
+            Advice::None
+        };
         let demand = replica.with_mirror(|it| it.figures.as_ref().map(|figures| figures.demand));
         let left = recovery.machine().last_left();
         Directions {
             advice,
             is_following,
             knows_state: has_leader || !self.records().is_empty(),
-            cluster: has_leader.then(|| (replica.links.history(), level)),
+            cluster: has_leader.then(|| (replica.links.history(), replica.state.level())),
             left,
             gateways,
             demand: demand.unwrap_or_else(|| Some(self.requests.demand())).unwrap_or_default(),
@@ -198,9 +195,7 @@ impl Light {
     pub(crate) fn take_directions(&self, directions: &Directions) -> Advice {
         let replica = &self.replica;
         let ours = replica.light_trace().map(|it| it.history);
-        let Some((theirs, _)) =
-            directions.cluster.as_ref().filter(|(_, level)| *level >= Level::V0_4)
-        else {
+        let Some((theirs, _)) = &directions.cluster else {
             return self.follow_if_told(directions.advice);
         };
         if ours.is_none() {

@@ -1,7 +1,7 @@
 //! Lets a cluster grow to many nodes by giving only a few of them a copy of the state.
 //!
-//! A *replica* has a copy, and is a voter or an observer. The other nodes are *light nodes*, which
-//! need feature level 4. A light node has a session and a link to one replica, its *gateway*, and
+//! A *replica* has a copy, and is a voter or an observer. The other nodes are *light nodes*.
+//! A light node has a session and a link to one replica, its *gateway*, and
 //! takes no part in gossip or in the mesh of links between replicas. The gateway passes its writes
 //! to the leader, runs its reads, and sends it the results on an ordered stream, the *feed*.
 //!

@@ -98,7 +98,7 @@ async fn step(shared: &Light, is_settled: bool) {
     {
         return switch_to_copy(shared).await;
     }
-    let Some((session, role)) = role.filter(|_| replica.state.level() >= Level::V0_4) else {
+    let Some((session, role)) = role else {
         return;
     };
     let wanted = match local {

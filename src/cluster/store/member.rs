@@ -37,8 +37,6 @@ use super::head::Chain;
 use super::shared::FleetStore;
 use crate::voters::leave;
 
-pub(super) const NEEDS_LEVEL: &str =
-    "it needs feature level 5: upgrade all nodes, and run QUORATE.UPGRADE";
 /// How long the leader remembers a replica's request.
 const REQUEST_TTL: Duration = timeouts::SILENCE_TIMEOUT;
 
@@ -261,10 +259,6 @@ pub(crate) async fn run(store: &FleetStore) {
             continue;
         }
         store.notes.lock().journal_address = None;
-        if replica.state.level() < Level::V0_5 {
-            store.set_failure(Some(StoreFailure::unusable(NEEDS_LEVEL)));
-            continue;
-        }
         let id = store.permit().attachment().map(|it| it.permit_id);
         let now = Some((store.requests.leader(), id, store.ticket(), replica.may_serve()));
         let is_halted = store.notes.lock().halted_since.is_some();

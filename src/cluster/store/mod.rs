@@ -30,7 +30,7 @@
 //! | permit | The time, on a node's monotonic clock, until which no other tenure can serve. |
 //! | ticket | A process's right to take an expired lease while other nodes are silent. The head and the replicated state each have a *ticket list*. |
 //! | outage promise | A process's promise not to take the lease for 9 s. |
-//! | attached | Said of a cluster whose replicated state names a store. The *attachment* has the store's address, the tenure, the ticket list and a random *permit id*. It needs feature level 5. |
+//! | attached | Said of a cluster whose replicated state names a store. The *attachment* has the store's address, the tenure, the ticket list and a random *permit id*. |
 //!
 //! # Where to find what
 //!

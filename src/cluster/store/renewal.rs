@@ -289,8 +289,8 @@ impl Renewal<'_> {
     /// this way too.
     fn check_attach(&self) -> Result<(), Error> {
         let store = &self.leadership.store;
-        if store.replica.state.level() < Level::V0_5 {
-            refusal(super::member::NEEDS_LEVEL)
+        if store.replica.state.level() < Level::MINIMUM {
+            Err(Error::Failed("the feature level has not risen yet".to_owned()))
         } else if !store.do_all_replicas(&|setting| setting == Some(&self.leadership.address)) {
             // No refusal: a new leader may just not have heard from them.
             Err(Error::Failed("not all replicas have this setting yet".to_owned()))

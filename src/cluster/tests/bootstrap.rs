@@ -229,7 +229,7 @@ async fn a_new_cluster_that_stops_before_its_level_has_risen_does_not_wait_a_day
     network.isolate(address(3));
     until("a session", || nodes[0].consensus.session().is_some()).await;
     write(&nodes[0], "f", "v").await.unwrap();
-    assert_eq!(nodes[0].consensus.level(), Level::V0_2);
+    assert_eq!(nodes[0].consensus.level(), Level::MINIMUM);
 
     let disks = disks.map(|disk| disk.power_cut(PowerCut::Everything));
     let network = MemoryNetwork::new(2);

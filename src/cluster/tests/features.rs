@@ -98,25 +98,25 @@ async fn a_new_cluster_is_at_the_highest_level_before_its_first_session() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow; `.ci/long slow-tests` runs it"]
 async fn a_new_command_is_refused_while_any_member_is_too_old_and_other_writes_go_on() {
-    let old = supporting(Level::V0_2);
+    let old = supporting(Level::MINIMUM);
     let new = supporting(Level::NEWEST);
     // The old node is the leader, a voter or an observer.
-    let capped = LocalSettings { allowed: Level::V0_2, ..new };
+    let capped = LocalSettings { allowed: Level::MINIMUM, ..new };
     for (members, expected) in [
         (vec![old, new, new], "node-1 is too old"),
         (vec![capped, old, new], "node-2 is too old"),
-        (vec![capped, new, new, old], "node-4 is too old (quorate 0.2.0)"),
-        (vec![capped, new, new], "node-1 has cluster.feature_level_max = 2"),
+        (vec![capped, new, new, old], "node-4 is too old"),
+        (vec![capped, new, new], "node-1 has cluster.feature_level_max = 5"),
     ] {
         let network = MemoryNetwork::new(1);
         let nodes = fleet(&network, &members).await;
-        let requests = ["INCR n", "QUORATE.SET voters_target 5", "INCR n"].map(request);
+        let requests = ["INCR n", "QUORATE.UPGRADE", "INCR n"].map(request);
         let replies = nodes[2].consensus.submit(requests.into()).await.unwrap();
         assert!(error(&replies[1]).contains(expected), "{replies:?}");
         assert_eq!([&replies[0], &replies[2]], [&Reply::Integer(1), &Reply::Integer(2)]);
         tokio::time::sleep(new.level_wait * 2).await;
         for node in &nodes {
-            assert_eq!(node.consensus.level(), Level::V0_2);
+            assert_eq!(node.consensus.level(), Level::MINIMUM);
             write(node, "f", "v").await.unwrap();
         }
     }
@@ -126,11 +126,11 @@ async fn a_new_command_is_refused_while_any_member_is_too_old_and_other_writes_g
 async fn the_delay_before_a_level_upgrade_survives_a_leader_change() {
     let network = MemoryNetwork::new(1);
     let new = supporting(Level::NEWEST);
-    let mut nodes = fleet(&network, &[supporting(Level::V0_2), new, new, new]).await;
+    let mut nodes = fleet(&network, &[supporting(Level::MINIMUM), new, new, new]).await;
     retire(nodes.remove(0)).await;
     let upgraded = Instant::now();
     tokio::time::sleep(new.level_wait * 3 / 4).await;
-    assert_eq!(nodes[0].consensus.level(), Level::V0_2);
+    assert_eq!(nodes[0].consensus.level(), Level::MINIMUM);
     let leader = nodes.iter().position(|node| leads(&node)).unwrap();
     retire(nodes.remove(leader)).await;
     until("the level", || nodes.iter().all(|node| node.consensus.level() == Level::NEWEST)).await;
@@ -144,23 +144,26 @@ async fn the_delay_before_a_level_upgrade_survives_a_leader_change() {
 async fn a_new_command_raises_the_level_and_an_old_node_is_then_told_why_it_cannot_join() {
     let network = MemoryNetwork::new(1);
     let new = LocalSettings { level_wait: DAY, ..supporting(Level::NEWEST) };
-    let mut nodes = fleet(&network, &[supporting(Level::V0_2), new, new, new]).await;
+    let mut nodes = fleet(&network, &[supporting(Level::MINIMUM), new, new, new]).await;
     retire(nodes.remove(0)).await;
-    until("voters", || nodes[0].consensus.shared.replica.membership().nodes().count() == 3).await;
+    let has_forgotten = |node: &TestNode| {
+        !node.consensus.shared.requests.members().contains_key(&NodeId::from_random(1))
+    };
+    until("the removal of the old node", || nodes.iter().all(has_forgotten)).await;
     let follower = nodes.iter().find(|node| !leads(node)).unwrap();
     assert_eq!(run(follower, "QUORATE.UPGRADE").await, Reply::Integer(6));
-    let late = start_node(&network, 9, supporting(Level::V0_2)).await;
+    let late = start_node(&network, 9, supporting(Level::MINIMUM)).await;
     join(&late, follower).await;
     let reason = late.transport.refusal().unwrap();
     assert!(
-        ["node-9 is too old", "0.2.0", "level 6"].iter().all(|it| reason.contains(it)),
+        ["node-9 is too old", "level 5", "level 6"].iter().all(|it| reason.contains(it)),
         "{reason}"
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_with_other_settings_follows_its_cluster_at_each_level() {
-    for allowed in [Level::V0_2, Level::NEWEST] {
+    for allowed in [Level::MINIMUM, Level::NEWEST] {
         let network = MemoryNetwork::new(1);
         let small = LocalSettings { allowed, ..configured(Setting::ValueMax, "64KiB") };
         let first = fleet(&network, &[small]).await.remove(0);
@@ -322,11 +325,11 @@ async fn a_refused_upgrade_does_not_pass_its_guard_on_to_the_next_request() {
     use quorate_data::command::users::{Caller, User, outdated};
     let network = MemoryNetwork::new(1);
     let new = supporting(Level::NEWEST);
-    let nodes = fleet(&network, &[supporting(Level::V0_3), new, new]).await;
+    let nodes = fleet(&network, &[supporting(Level::MINIMUM), new, new]).await;
     let guard = Caller::new(&"deleted".into(), &User::default()).guard(2);
     let requests = vec![guard, request("QUORATE.UPGRADE"), request("INCR n"), request("INCR n")];
     let replies = nodes[2].consensus.submit(requests).await.unwrap();
-    assert!(error(&replies[1]).contains("node-1 is too old (quorate 0.3.0)"), "{replies:?}");
+    assert!(error(&replies[1]).contains("node-1 is too old"), "{replies:?}");
     assert_eq!(replies[2..], [outdated(), Reply::Integer(1)]);
-    assert_eq!(nodes[2].consensus.level(), Level::V0_3);
+    assert_eq!(nodes[2].consensus.level(), Level::MINIMUM);
 }

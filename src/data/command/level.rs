@@ -26,6 +26,9 @@ impl Level {
     pub const V0_9: Self = Self(6);
     /// The highest level that this release supports.
     pub const NEWEST: Self = Self::V0_9;
+    /// The lowest level at which a node becomes ready. The lower ones remain in stored data, and at
+    /// the start of every log. A leader raises them at once.
+    pub const MINIMUM: Self = Self::V0_5;
 
     /// Creates a level from its number, which may belong to a later release.
     #[must_use]
@@ -37,19 +40,6 @@ impl Level {
     #[must_use]
     pub const fn number(self) -> u16 {
         self.0
-    }
-
-    /// Returns the first release that supports this level, if known.
-    #[must_use]
-    pub const fn release(self) -> Option<&'static str> {
-        match self {
-            Self::V0_2 => Some("0.2.0"),
-            Self::V0_3 => Some("0.3.0"),
-            Self::V0_4 => Some("0.4.0"),
-            Self::V0_5 => Some("0.5.0"),
-            Self::V0_9 => Some("0.9.0"),
-            _ => None,
-        }
     }
 }
 

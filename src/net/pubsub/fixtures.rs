@@ -165,7 +165,6 @@ impl Fleet {
             members: self.gateways.keys().copied().map(id).collect(),
             is_light: gateway.is_some(),
             gateway: gateway.map(|it| Peer { id: Some(id(it)), address: address(it) }),
-            has_stamps: true,
         }
     }
 

@@ -203,8 +203,7 @@ impl Hub {
         let generation = state.generation;
         let stamp = Stamp::Direct { publisher, generation, number, resumed_at };
         let id = state.count_id(want_count);
-        let stamp = state.fleet.roster.has_stamps.then_some(stamp);
-        let mut tally = state.forward((kind, channel), id, run, stamp, reply.as_ref());
+        let mut tally = state.forward((kind, channel), id, run, Some(stamp), reply.as_ref());
         state.deliver_run(kind, run, &mut tally.sum.sums);
         Ok(Counts::begin(self, &mut state, id, tally))
     }

@@ -95,7 +95,7 @@ impl Remover<'_> {
             return Ok(false);
         }
         let is_watched = self.aborts % UNWATCHED_EVERY != UNWATCHED_EVERY - 1;
-        let plan = Plan { revision, is_watched, shared, level: node.level() };
+        let plan = Plan { revision, is_watched, shared };
         let build = |items: &[BoundItem]| by_key(items).map(|it| plan.transaction(it)).collect();
         let Some(replies) =
             pending.remove_withdrawn(session, &mut items, &build, consensus.deadline())
@@ -184,7 +184,6 @@ struct Plan {
     revision: u64,
     is_watched: bool,
     shared: Vec<Target>,
-    level: Level,
 }
 
 impl Plan {
@@ -240,7 +239,7 @@ impl Plan {
                 let comparison = Comparison { with: zero, is_digest: false, is_equal: true };
                 let delete = ConditionalCommand::Delete { key, comparison, reply_wrong_type: true };
                 let delete = Command::String(StringCommand::Conditional(Box::new(delete)));
-                if !is_shared() && delete.level() <= self.level {
+                if !is_shared() {
                     push(owner, delete);
                 }
             }

@@ -313,7 +313,6 @@ impl Node {
         if caller.is_some() {
             self.0.acl.await_users(self.consensus().deadline()).await?;
         }
-        let caller = self.0.acl.guarded_caller(caller.as_ref()).cloned();
         if operation.command.is_blocking() && !operation.command.is_write() {
             return Ok((
                 streams::wait_for_entries(self, operation, interrupt).boxed().await?,
@@ -563,7 +562,7 @@ impl Execution<'_> {
         while !requests.is_empty() {
             let rest = exchange.split_off(node.consensus(), &mut requests, batch_len);
             let count = requests.len();
-            let guard = node.0.acl.guarded_caller(self.caller).map(|caller| caller.guard(count));
+            let guard = self.caller.map(|caller| caller.guard(count));
             let guards = usize::from(guard.is_some());
             if let Some(guard) = guard {
                 requests.insert(0, guard);

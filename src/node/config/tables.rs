@@ -91,8 +91,8 @@ pub struct ClusterConfig {
     pub state_max: ByteSize,
     /// The keys to evict at `state_max`, like Redis' `maxmemory-policy`. Default `noeviction`.
     pub eviction_policy: EvictionPolicy,
-    /// The highest feature level that this node allows. Default: no limit. Set 2 to allow a
-    /// rollback to 0.2.0.
+    /// The highest feature level that this node allows. Default: no limit. The lowest value, 5,
+    /// allows a rollback to 0.8.0.
     pub feature_level_max: Option<u16>,
     /// How long all members must support a feature level before it is enabled automatically.
     /// Default one day. Higher values allow a rollback for longer, but delay the level's fixes.

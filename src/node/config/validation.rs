@@ -72,8 +72,8 @@ impl<R, H> File<R, H> {
             ));
         }
         cluster.shared().check()?;
-        if let Some(level) = cluster.feature_level_max.filter(|it| *it < Level::V0_2.number()) {
-            return Err(Error::range("cluster.feature_level_max", level, "at least 2"));
+        if let Some(level) = cluster.feature_level_max.filter(|it| *it < Level::MINIMUM.number()) {
+            return Err(Error::range("cluster.feature_level_max", level, "at least 5"));
         }
         if cluster.secret_file_previous.is_some() && !cluster.has_secret() {
             let key = "cluster.secret_file_previous";

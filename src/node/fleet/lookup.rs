@@ -243,22 +243,7 @@ fn record_answer(
     outcome: DialOutcome,
     directions: Option<Directions>,
 ) -> Advice {
-    let consensus = &fleet.consensus;
-    let is_old = matches!(outcome, DialOutcome::Node(_))
-        && directions
-            .as_ref()
-            .is_none_or(|it| it.cluster.as_ref().is_some_and(|(_, level)| *level < Level::V0_4));
-    let advice = match &directions {
-        _ if is_old && consensus.formation().is_none() => {
-            if !consensus.follow() {
-                let text = "a node without a copy needs feature level 4: upgrade all nodes, and run QUORATE.UPGRADE";
-                *fleet.problems.bootstrap.lock() = Some(text.to_owned());
-            }
-            Advice::Wait
-        }
-        Some(directions) => consensus.take_directions(directions),
-        None => Advice::None,
-    };
+    let advice = directions.as_ref().map_or(Advice::None, |it| fleet.consensus.take_directions(it));
     if let Some(contact) = fleet.contacts.lock().contacts.get_mut(&address) {
         contact.record(outcome);
     }

@@ -131,8 +131,7 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
     if node.0.acl.has_file() {
         let _timed_out = node.0.acl.await_users(node.consensus().deadline()).await;
     }
-    // The marker is a claim. Below level 3 it would raise the level, and prevent a rollback.
-    let has_marker = !branch.is_replaced && node.level() >= Level::V0_3;
+    let has_marker = !branch.is_replaced;
     let marker = if has_marker { Marker::acquire(node, formation).await } else { None };
     let (merged, begun) = if has_marker { Marker::read(node, formation) } else { (0, 0) };
     if revision <= merged {
@@ -144,7 +143,7 @@ pub(super) async fn merge(node: &Node, branch: &DivergedState) {
         compare(node, branch, scope).await;
     let may_apply = match &marker {
         Some(marker) => marker.raise(0, revision).await,
-        None => !has_marker && !branch.is_replaced,
+        None => false,
     };
     if !may_apply {
         conflicts.extend(std::mem::take(&mut safe));
@@ -246,9 +245,7 @@ async fn apply_items(node: &Node, inputs: &MergeInputs, items: &OrdSet<Item>) ->
         }
         let bytes = batch.bytes.saturating_add(size);
         let fits = node.consensus().with_state(|state| {
-            (is_key || state.level() >= Level::V0_3)
-                && bytes <= state.space_for_merge()
-                && state.admits(item, &inputs.yielded, &inputs.winner)
+            bytes <= state.space_for_merge() && state.admits(item, &inputs.yielded, &inputs.winner)
         });
         match carry.filter(|_| fits) {
             Some((Carry::Request(request), _)) => {

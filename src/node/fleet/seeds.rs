@@ -224,14 +224,13 @@ pub(super) fn may_follow(fleet: &Fleet, address: SocketAddr) -> bool {
     }
 }
 
-/// Dials `address`, and asks the node there for directions unless it is of an earlier release.
+/// Dials `address`, and asks the node there for directions.
 pub(super) async fn dial(fleet: &Fleet, address: SocketAddr) -> (DialOutcome, Option<Directions>) {
     if !may_follow(fleet, address) {
         return (DialOutcome::NoReply, None);
     }
     let reached = fleet.transport.reach(address).await;
-    let link = reached.as_ref().ok().and_then(Option::as_ref);
-    let Some(link) = link.filter(|it| it.capabilities.supported >= Level::V0_4.number()) else {
+    let Ok(Some(link)) = &reached else {
         return (classify(reached), None);
     };
     let directions = fleet.consensus.look_up(&Peer { id: Some(link.remote.id), address }).await;

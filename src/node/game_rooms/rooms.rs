@@ -55,7 +55,7 @@ impl Query for FindRooms {
 }
 
 /// Finds rows of the default table for a caller that ignores their `clients`, which may be
-/// deferred, like the lock of a room that has just been filled. Needs feature level 5 on a light node.
+/// deferred, like the lock of a room that has just been filled.
 #[derive(Serialize, Deserialize)]
 pub(in crate::node) enum LocateRooms {
     Matching(Search),
@@ -322,10 +322,9 @@ impl RoomTable<'_> {
         self.metered(self.node.query_by(&LocateRooms::WithIds(ids), deadline)).await
     }
 
-    /// Returns `false` if [`LocateRooms`] does not cover the table, or if the gateway of this node
-    /// might not know it.
+    /// Returns `false` if [`LocateRooms`] does not cover the table.
     pub(crate) fn can_locate_rooms(self) -> bool {
-        self.table.is_default() && self.node.level() >= Level::V0_5
+        self.table.is_default()
     }
 
     async fn metered(self, query: BoxFuture<'_, Outcome<Rows>>) -> Outcome<Vec<Row>> {

@@ -111,11 +111,6 @@ impl StoreSetup {
         parts: quorate_cluster::Parts,
         offer: LocalSettings,
     ) -> Result<Consensus, StartError> {
-        if self.remote.is_some() && offer.allowed < Level::V0_5 {
-            return Err(
-                config::Error::Both { one: "a store", other: "a feature level below 5" }.into()
-            );
-        }
         let consensus = Consensus::start(parts, offer).await?;
         consensus.set_store(self.access, self.remote);
         consensus.set_restored_up_to(self.restored_up_to.get().copied());

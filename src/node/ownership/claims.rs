@@ -35,7 +35,7 @@ pub enum ClaimError {
         /// The epoch of the claim.
         epoch: u64,
     },
-    /// A limit or the feature level prevented the call, which had no effect.
+    /// A limit prevented the call, which had no effect.
     #[error("{0}")]
     Refused(command::Error),
     /// The cluster did not reply. The inner error says whether the call may have taken effect.
@@ -181,8 +181,7 @@ impl Claim {
     /// A save sends only its difference from the previous save, if that one has succeeded and the
     /// difference is at most half the size of the state. The claim keeps the previous save in
     /// memory for this. Inserted and moved bytes are recognized, but compressing or encrypting the
-    /// state hides which parts are unchanged. A state below 128 bytes is always sent whole, and so
-    /// is any state in a cluster below feature level 4.
+    /// state hides which parts are unchanged. A state below 128 bytes is always sent whole.
     ///
     /// # Errors
     /// Returns [`ClaimError::Lost`] if the claim has ended. After any other error, this process may
@@ -256,7 +255,6 @@ impl Claim {
             base.saves += 1;
             (base.state.take(), base.saves)
         };
-        let base = base.filter(|_| self.node.level() >= Level::V0_4);
         let name = self.name.clone();
         let epoch = self.epoch;
         let is_patched = match base.and_then(|base| Delta::between(&base, &state)) {

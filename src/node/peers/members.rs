@@ -119,7 +119,7 @@ impl Members {
     pub(in crate::node) fn has_light_nodes(&self) -> bool {
         let sessions = self.consensus.sessions().borrow().len();
         let replicas = self.consensus.replicas().borrow().len();
-        sessions > replicas && self.consensus.level() >= Level::V0_4
+        sessions > replicas
     }
 
     /// Returns the nodes with a session and a copy.

@@ -263,10 +263,6 @@ impl Node {
         self.0.notifier.set_flags(flags);
     }
 
-    pub(crate) fn logs_messages(&self) -> bool {
-        self.consensus().level() >= Level::V0_3
-    }
-
     /// Subscribes to future events. A receiver more than 1,024 events behind gets
     /// [`Event::Missed`](crate::node::Event::Missed).
     #[must_use]

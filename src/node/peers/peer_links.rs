@@ -2,7 +2,8 @@
 //! starting node ready once those connections work.
 //!
 //! Invariant: a node is ready only after the cluster has registered it (its session is open) and
-//! the messages of all other nodes reach it, so its subscriptions miss nothing.
+//! the messages of all other nodes reach it, so its subscriptions miss nothing. The cluster must
+//! also have reached [`Level::MINIMUM`], so that the node's other code can rely on its features.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,7 +45,6 @@ pub(in crate::node) async fn maintain_links(node: Node) {
     let mut replicas = consensus.replicas();
     let mut light = consensus.watch_light();
     let mut gateway = consensus.gateway();
-    let mut level = consensus.watch_level();
     let mut hand_overs = hand_over_requests(&node);
     let mut is_attaching = false;
     let mut last_session = None;
@@ -80,7 +80,6 @@ pub(in crate::node) async fn maintain_links(node: Node) {
             changed = replicas.changed() => changed,
             changed = light.changed() => changed,
             changed = gateway.changed() => changed,
-            changed = level.changed() => changed,
             // Comes last, so that the roster is current.
             Some(done) = hand_overs.recv() => {
                 let pubsub = node.pubsub().clone();
@@ -113,11 +112,7 @@ fn hand_over_requests(node: &Node) -> mpsc::Receiver<oneshot::Sender<()>> {
 fn roster(node: &Node) -> Roster {
     let consensus = node.consensus();
     let address = |peer: &SessionPeer| (peer.node, peer.placement.address);
-    let mut roster = Roster {
-        is_light: consensus.is_light(),
-        has_stamps: consensus.level() >= Level::V0_4,
-        ..Roster::default()
-    };
+    let mut roster = Roster { is_light: consensus.is_light(), ..Roster::default() };
     roster.gateway = *consensus.gateway().borrow();
     roster.replicas = consensus.replicas().borrow().values().map(address).collect();
     if !roster.is_light || roster.replicas.contains_key(&node.id()) || node.pubsub().is_in_mesh() {
@@ -127,6 +122,9 @@ fn roster(node: &Node) -> Roster {
 }
 
 async fn become_ready(node: Node, session: SessionId) {
+    if node.consensus().watch_level().wait_for(|level| *level >= Level::MINIMUM).await.is_err() {
+        return;
+    }
     node.pubsub().settled().await;
     attach_all(&node, session).await;
     if node.0.start.was_held() {

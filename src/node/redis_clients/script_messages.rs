@@ -1,8 +1,9 @@
 //! Sends the messages that a Lua script publishes, before its caller gets the reply.
 //!
-//! From feature level 3 on they belong to the script's log entry, and `notify.rs` delivers them. In
-//! a cluster at a lower level, the node that received the script sends them. Invariant: they
-//! precede anything that the caller publishes after the reply.
+//! They belong to the script's log entry, and `notify.rs` delivers them. A restored backup can be
+//! at feature level 2 for a moment. The messages are then attached to the reply, and the node that
+//! received the script sends them. Invariant: they precede anything that the caller publishes after
+//! the reply.
 
 use quorate_cluster::{Consensus, ScriptSettings};
 use quorate_data::command::Reply;

@@ -202,11 +202,9 @@ pub(in crate::node) fn count_before_pubsub(
             let mut words = run.keys.iter().chain(&run.arguments);
             let may_query = source(run).map_or(!is_stored_code_plain, |it| is_mentioned(it))
                 || words.any(|word| word.eq_ignore_ascii_case(b"pubsub"));
-            return consensus.level() >= Level::V0_3 && (is_unknown || may_query);
+            return is_unknown || may_query;
         };
-        consensus.with_state(|state| {
-            state.level() >= Level::V0_3 && (is_unknown || state.may_ask_pubsub(run))
-        })
+        is_unknown || consensus.with_state(|state| state.may_ask_pubsub(run))
     };
     let first = requests.iter().position(|request| scripts(request).any(&mut may_query));
     first.unwrap_or(requests.len())

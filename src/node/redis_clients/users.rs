@@ -172,15 +172,6 @@ impl Acl {
         Ok(file)
     }
 
-    /// Returns `caller` if its writes must be logged with a check that the user is unchanged
-    /// (`keyspace/users.rs`), which requires feature level 3.
-    pub(in crate::node) fn guarded_caller<'a>(
-        &self,
-        caller: Option<&'a Caller>,
-    ) -> Option<&'a Caller> {
-        caller.filter(|_| self.consensus.level() >= Level::V0_3)
-    }
-
     /// Replaces the replies with "outdated" if the caller's user has changed. The read was
     /// confirmed, so the local copy has every earlier change.
     pub(in crate::node) fn withhold_if_outdated(

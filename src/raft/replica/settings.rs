@@ -7,7 +7,7 @@
 //! ```text
 //! in no cluster          its own configuration
 //! joining or restarting  what a member told it, or what its disk holds
-//! with a session         the settings of the log, from feature level 3 on
+//! with a session         the settings of the log
 //! ```
 
 use std::time::Duration;
@@ -89,19 +89,13 @@ impl LocalSettings {
     /// Returns the capabilities that this node announces in its handshakes.
     pub fn capabilities(&self, level: Level, first: &Settings, is_settled: bool) -> Capabilities {
         Capabilities {
-            release: self.release().to_owned(),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
             supported: self.supported.number(),
             level: level.number(),
             settings: handshake_settings(first),
             is_settled,
             store: None,
         }
-    }
-
-    /// Returns this program's version, or the release that it emulates in a test.
-    pub(crate) fn release(&self) -> &'static str {
-        let emulated = self.supported.release().filter(|_| self.supported < Level::NEWEST);
-        emulated.unwrap_or(env!("CARGO_PKG_VERSION"))
     }
 }
 

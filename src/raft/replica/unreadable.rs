@@ -23,7 +23,7 @@ impl Replica {
     pub fn cannot_read(&self, what: &str, cause: &dyn Display) -> String {
         let reason = format!(
             "this node (quorate {}) cannot read {what} from its cluster: {cause}",
-            self.local.release()
+            env!("CARGO_PKG_VERSION")
         );
         let applied = self.state.applied_index();
         let before = self.decode_failure.0.lock().replace((applied, reason.clone()));

@@ -138,7 +138,7 @@ pub enum Call {
         vote: Vote,
         is_lost: bool,
     },
-    /// Waits until the peer has applied `index`. Requires feature level 3.
+    /// Waits until the peer has applied `index`.
     Applied {
         index: u64,
     },
@@ -152,7 +152,6 @@ pub enum Call {
     Recover(Retired),
     /// Asks which role the caller should take. Works across formations.
     Lookup(Lookup),
-    /// Requires feature level 4.
     Light(LightCall),
     /// Forwards the operator's `recover` to the node with the newest copy.
     RecoverWithReport {

@@ -92,7 +92,7 @@ pub async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Error> {
 fn reject_batch(shared: &Requests, peer: &str, frame: &[u8], error: &codec::Error) -> Option<u64> {
     let batch = codec::decode_prefix::<(SessionId, u64)>(frame).ok().map(|(batch, _)| batch);
     if shared.unreadable_batch.lock().replace(batch) != Some(batch) {
-        let release = shared.replica.local.release();
+        let release = env!("CARGO_PKG_VERSION");
         tracing::error!(peer, %error, "this leader (quorate {release}) cannot read a forwarded write, and refuses it");
     }
     batch.map(|(_, serial)| serial)

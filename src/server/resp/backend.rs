@@ -278,7 +278,7 @@ impl Backend for Node {
     }
 
     fn shares_notify_flags(&self) -> bool {
-        self.level() >= Level::V0_3
+        true
     }
 
     fn notify_flags(&self) -> Flags {
@@ -344,7 +344,7 @@ impl Backend for Node {
     }
 
     fn logs_messages(&self) -> bool {
-        self.logs_messages()
+        true
     }
 
     fn check_message(&self, draft: &Draft) -> Result<(), pubsub::Error> {

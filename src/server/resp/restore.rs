@@ -1,7 +1,7 @@
 //! Chooses the error for a `RESTORE` with an invalid TTL or payload.
 //!
 //! Redis reports `BUSYKEY` first if the key exists, so the port runs `EXISTS` in place of the
-//! command. That is a plain read, which works at every feature level.
+//! command. That is a plain read.
 
 use bytes::Bytes;
 use quorate_data::command::key::busy_key;

@@ -76,8 +76,8 @@ impl Transaction {
     }
 
     /// Moves the queued `PUBLISH` commands into the transaction's log entry and returns their
-    /// messages. Does nothing if there is no log entry, if the feature level is too low, or if the
-    /// transaction changes subscriptions, whose order relative to the messages matters.
+    /// messages. Does nothing if there is no log entry, or if the transaction changes
+    /// subscriptions, whose order relative to the messages matters.
     pub(super) fn log_messages(&mut self, is_watched: bool, backend: &dyn Backend) -> Vec<Draft> {
         let mut is_logged = is_watched;
         let mut publishes = false;

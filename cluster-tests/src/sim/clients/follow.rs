@@ -151,8 +151,6 @@ pub(super) async fn write(
         let max_wait = Duration::from_millis(setup.patience);
         if let Ok(Err(error)) = timeout(max_wait, call.into_future()).await
             && matches!(error.kind(), ErrorKind::Refused | ErrorKind::Invalid)
-            // A dead founder keeps the feature level low until it is replaced.
-            && !error.to_string().contains("is at level 2")
         {
             ctx.report(format!("a write to the followed hash was refused: {error}"));
         }

@@ -51,11 +51,7 @@ impl Level3Client<'_> {
         match replies.ok().and_then(|mut replies| replies.pop()) {
             Some(Ok(Reply::Error(error))) => {
                 let error = error.to_string();
-                // A dead founder blocks the upgrade until it is replaced. The recovery phase checks
-                // that the level rose eventually.
-                if !(error.contains("is at level 2") && error.ends_with("does not answer")) {
-                    self.ctx.report(format!("a command of level 3 was refused: {error}"));
-                }
+                self.ctx.report(format!("a command of level 3 was refused: {error}"));
                 Err(Outcome::Failed(error))
             }
             Some(reply) => reply.map_err(|error| perform::error_outcome(&error)),

@@ -62,8 +62,7 @@ pub fn start(host: &Host, setup: &Setup, ctx: &ClientCtx, local_from: Duration, 
         let max_wait = Duration::from_millis(setup.patience);
         host.spawn(move |node| jobs::run(node, ctx, leaving, max_wait, rng));
     }
-    // A claim would raise the feature level before the operator is done.
-    if setup.has_jobs && setup.upgrade.is_none() {
+    if setup.has_jobs {
         let (ctx, leaving, rng) = (ctx.clone(), host.leaving_flag(), rng.fork());
         let max_wait = Duration::from_millis(setup.patience);
         host.spawn(move |node| claims::run(node, ctx, leaving, max_wait, rng));
@@ -73,7 +72,7 @@ pub fn start(host: &Host, setup: &Setup, ctx: &ClientCtx, local_from: Duration, 
         let setup = setup.clone();
         host.spawn(move |node| Box::pin(level3::run(node, ctx, leaving, setup, rng)));
     }
-    if setup.has_followers && setup.upgrade.is_none() {
+    if setup.has_followers {
         host.spawn(|node| follow::follow(node, ctx.clone(), setup.fleet.is_some()));
         let leaving = host.leaving_flag();
         host.spawn(|node| follow::write(node, ctx.clone(), leaving, setup.clone(), rng.fork()));

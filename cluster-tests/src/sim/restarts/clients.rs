@@ -166,8 +166,7 @@ impl Client {
         self.write(round, writes).await
     }
 
-    /// Writes the other kinds of state. A cluster may refuse them until its feature level has
-    /// risen.
+    /// Writes the other kinds of state.
     async fn write_others(&self, round: Round) -> Option<()> {
         let n = round.number;
         let library =

@@ -108,8 +108,7 @@ impl Hub {
         let node = state.node;
         let number = state.traffic.unreliable;
         let gateway = state.gateway_target();
-        let has_flow = state.fleet.roster.has_stamps || gateway.is_some();
-        let flow = has_flow.then_some(Flow { id, number, hop: Hop::Peer });
+        let flow = Some(Flow { id, number, hop: Hop::Peer });
         // Mark the message as seen, because it may come back during a change of gateway.
         state.intake.seen.check_flow(id, number);
         let targets = match gateway {

@@ -4,7 +4,7 @@
 //! generation u64 | peer stream u64 | number u64 | position u64 | kind u8 | channel length u16 | channel | payload      big-endian
 //! ```
 //!
-//! From feature level 4 on, `kind` has further flags, and `flow u64 | number u48` follows it.
+//! A flag in `kind` says that `flow u64 | number u48` follows it.
 //!
 //! Invariants: no bytes from a peer cause a panic; a decoded message shares the datagram's memory.
 

@@ -35,8 +35,6 @@ pub struct Roster {
     pub members: BTreeSet<NodeId>,
     pub is_light: bool,
     pub gateway: Option<Peer>,
-    /// Whether all nodes understand the message ids of `stamp.rs`, which need feature level 4.
-    pub has_stamps: bool,
 }
 
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@
 //! message   0x00 | kind u8 | count id u64 | position u64 | channel length u32 | channel | payload       big-endian
 //! control   0x01 | Control, by codec                                                     at most 1 MiB
 //! request, reply   0x02 and 0x03, see `requests/frame.rs`
-//! stamped message  0x04 | stamp | the rest of a message                                  from feature level 4 on
+//! stamped message  0x04 | stamp | the rest of a message
 //! ```
 //!
 //! A message's frame is the same for every peer, so it is encoded once. Its sequence number comes
@@ -126,7 +126,7 @@ pub(crate) enum Control {
         attempt: u64,
         id: u64,
     },
-    /// Later frames must wait for the log's messages up to `position`. Needs feature level 3.
+    /// Later frames must wait for the log's messages up to `position`.
     Behind {
         position: u64,
     },
@@ -135,17 +135,17 @@ pub(crate) enum Control {
         channel: Bytes,
         reply: Bytes,
     },
-    /// The sender now serves the subscribers of `node`. Needs feature level 4.
+    /// The sender now serves the subscribers of `node`.
     Serves {
         node: NodeId,
         attachment: Attachment,
     },
-    /// The sender's stream with `node` has broken. Needs feature level 4.
+    /// The sender's stream with `node` has broken.
     Detached {
         node: NodeId,
         attachment: Attachment,
     },
-    /// Messages of a light node are lost. Has a number like a message. Needs feature level 4.
+    /// Messages of a light node are lost. Has a number like a message.
     Lost {
         publisher: NodeId,
         count: Option<u64>,
@@ -191,7 +191,7 @@ pub(crate) enum Question {
     Names { kind: Kind, pattern: Option<Bytes> },
     /// Counts the direct subscribers of each channel.
     Counts { kind: Kind, channels: Vec<Bytes> },
-    /// Counts the subscriptions, including patterns, that match each name. Needs feature level 3.
+    /// Counts the subscriptions, including patterns, that match each name.
     Receivers { names: Vec<Name> },
 }
 

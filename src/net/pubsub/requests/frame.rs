@@ -42,7 +42,7 @@ pub(in crate::pubsub) enum Refusal {
     Declined,
     /// The reply is too large to send.
     TooLarge { size: u64, limit: u64 },
-    /// The responder's light node has died or lost its stream. Needs feature level 4.
+    /// The responder's light node has died or lost its stream.
     Gone { node: NodeId },
 }
 

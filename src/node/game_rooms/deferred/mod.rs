@@ -28,9 +28,6 @@
 //! The seat that fills a room also locks the room. An owner with a marker keeps that change in the
 //! same way, and writes it at once without making the player wait.
 //!
-//! No marker is set below feature level 5, because release 0.4.0 ignores markers and could join
-//! such a cluster at any time.
-//!
 //! # Failures
 //!
 //! - If the owner dies, stalls or is cut off, the end of its session removes its marker and its
@@ -83,9 +80,9 @@ const DEFERRING: &str = "0";
 /// The value of a marker that a reader has recalled through the log.
 const RECALLED: &str = "1";
 
-/// Asks a replica whether it has had readers of counts lately. Needs feature level 5.
+/// Asks a replica whether it has had readers of counts lately.
 pub(in crate::node) const READERS_QUERY: &[u8] = b"count readers";
-/// Asks an owner to write its counts and remove its marker. Needs feature level 5.
+/// Asks an owner to write its counts and remove its marker.
 pub(in crate::node) const RECALL_QUERY: &[u8] = b"recall counts";
 
 /// How long a count stays out of the log at most. This limits the lag for readers that cannot be

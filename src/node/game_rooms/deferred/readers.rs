@@ -47,7 +47,7 @@ pub(super) struct Readers {
     pub(super) awaited_at: Mutex<Option<Instant>>,
 }
 
-/// Waits until the log has every count that was acknowledged before. Needs feature level 5.
+/// Waits until the log has every count that was acknowledged before.
 #[derive(Serialize, Deserialize)]
 pub(in crate::node) struct AwaitCounts;
 
@@ -62,12 +62,10 @@ impl Query for AwaitCounts {
 
 impl DeferredCounts {
     /// Returns `true` if counts were read here lately, or if somebody may see them without a recall:
-    /// a node of an earlier release, a caching client, a follower, or a subscriber of keyspace
-    /// notifications.
+    /// a caching client, a follower, or a subscriber of keyspace notifications.
     pub(super) fn has_readers(&self) -> bool {
         let read_at = *self.readers.read_at.lock();
         read_at.is_some_and(|at| at.elapsed() < READER_TTL)
-            || self.consensus.level() < Level::V0_5
             || self.consensus.trackers().has_clients()
             || self.consensus.is_followed(&(0, ROOMS_KEY.into()))
             || self.notifies_of_counts()
@@ -103,8 +101,7 @@ impl DeferredCounts {
     pub(in crate::node) fn must_await(&self, writes: &[Request]) -> bool {
         let awaited_at = &self.readers.awaited_at;
         let is_due = || awaited_at.lock().is_none_or(|at| at.elapsed() >= READER_TTL / 9);
-        (access::reads_counts(writes) || access::overwrites_listing(writes) && is_due())
-            && self.consensus.level() >= Level::V0_5
+        access::reads_counts(writes) || access::overwrites_listing(writes) && is_due()
     }
 
     pub(in crate::node) fn record_await(&self) {

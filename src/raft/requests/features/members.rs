@@ -1,7 +1,7 @@
 //! Asks each member which feature level it supports and how it is configured.
 //!
 //! Combines the answers, and logs no entry. Invariant: a member that does not answer counts as
-//! supporting nothing new.
+//! supporting nothing above [`Level::MINIMUM`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Requests {
         Description {
             demand: self.demand(),
             is_empty,
-            release: local.release().to_owned(),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
             supported: local.supported,
             allowed: local.allowed,
             wait: local.level_wait,
@@ -235,7 +235,8 @@ impl Members {
     /// Fails with a list of the members that block `level`, if any.
     pub(super) fn check_level(&self, level: Level) -> Result<(), String> {
         let obstacle = |Member { name, reply, .. }: &Member| match reply {
-            None => Some(format!("node {name} does not answer")),
+            // Every release that can still connect supports the minimum.
+            None => (level > Level::MINIMUM).then(|| format!("node {name} does not answer")),
             Some(reply) if reply.supported < level => {
                 Some(format!("node {name} is too old (quorate {})", reply.release))
             }

@@ -70,8 +70,8 @@ impl Features {
         let mut current = self.since.lock();
         *current = since;
         let is_new = since == Some(Timestamp::ZERO)
-            && replica.state.level() <= Level::V0_2
-            && replica.local.allowed > Level::V0_2;
+            && replica.state.level() <= Level::MINIMUM
+            && replica.local.allowed > Level::MINIMUM;
         replica.log.set_first_level(is_new.then_some(replica.local.supported));
     }
 

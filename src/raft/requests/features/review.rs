@@ -107,16 +107,11 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     let before =
         known.map_or(shared.replica.state.settings.borrow().first, |known| known.configured);
     let configured = members.configured().unwrap_or(before);
-    let mut level = current.max(automatic_level(shared, &members).await);
-    // Changing the settings requires level 3, just as a new command does.
-    if configured != before && members.check_level(Level::V0_3).is_ok() {
-        level = level.max(Level::V0_3);
-    }
-    if let Some(needed) = needed.filter(|needed| *needed > level) {
-        if let Err(reason) = members.check_level(needed) {
-            return Outcome::Refused(reason);
-        }
-        level = needed;
+    let level = automatic_level(shared, &members).await.max(needed.unwrap_or(current));
+    if level > current
+        && let Err(reason) = members.check_level(level)
+    {
+        return Outcome::Refused(reason);
     }
     let mut capacity = members.capacity().unwrap_or(shared.replica.local.capacity);
     if let Some(known) = known.filter(|it| it.in_effect.get(Setting::StateMax) == 0) {
@@ -126,7 +121,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
         capacity.state_max = capacity.state_max.max(needed.min(known.capacity.state_max));
     }
     let has_changed = known.is_none_or(|it| (it.configured, it.capacity) != (configured, capacity));
-    if level >= Level::V0_3 && (level > current || has_changed) {
+    if level > current || has_changed {
         let agreement = agree(shared, &members, Agreement { level, configured, capacity });
         if !matches!(timeout(COMMIT_TIMEOUT, agreement).await, Ok(Some(()))) {
             return Outcome::Retry;
@@ -140,9 +135,10 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     Outcome::Settled
 }
 
-/// Returns the level that the cluster may adopt automatically, and tracks the waiting period.
+/// Returns the level that the cluster may adopt automatically, and tracks the waiting period. The
+/// minimum needs no wait.
 async fn automatic_level(shared: &Requests, members: &Members) -> Level {
-    let level = shared.replica.state.level();
+    let level = shared.replica.state.level().max(Level::MINIMUM);
     let clock = shared.replica.state.stamp();
     let next = Level::new(level.number().saturating_add(1));
     let since = (members.supported() > level).then(|| members.since().unwrap_or(clock));

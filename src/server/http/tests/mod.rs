@@ -75,19 +75,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
         },
         follow: FollowStatus { delay_p99_ms: 1_042, ..FollowStatus::default() },
         voters: vec![id],
-        members: vec![MemberStatus {
-            id,
-            name: "one".to_owned(),
-            address,
-            host: "rack-1".to_owned(),
-            zone: String::new(),
-            version: "1.2.3".to_owned(),
-            alive: true,
-            role: Some(Role::Leader),
-            session: Some("s5".to_owned()),
-            bound: 3,
-            copy: true,
-        }],
+        members: vec![member(id, address)],
         lanes: vec![peer_stream(0xb2, 100), peer_stream(0xc3, 200)],
         subscribers: SubscribersStatus { lost_slow: 5, lost_link: 6, ..Default::default() },
         sessions: 1,
@@ -102,6 +90,22 @@ fn status(state: State, reason: Option<&str>) -> Status {
         },
         messages: MessagesStatus { published: 21, unreliable: 22, delivered: 23 },
         keys: BTreeMap::from([("hash", 4)]),
+    }
+}
+
+fn member(id: NodeId, address: SocketAddr) -> MemberStatus {
+    MemberStatus {
+        id,
+        name: "one".to_owned(),
+        address,
+        host: "rack-1".to_owned(),
+        zone: String::new(),
+        version: "1.2.3".to_owned(),
+        alive: true,
+        role: Some(Role::Leader),
+        session: Some("s5".to_owned()),
+        bound: 3,
+        copy: true,
     }
 }
 

@@ -307,7 +307,7 @@ fn parse_size(text: &str) -> Option<u64> {
 /// Changes cluster-wide settings. On failure, writes the error and returns `false`.
 async fn set_shared(connection: &mut Connection, changes: Vec<(Setting, u64)>) -> bool {
     let backend = &connection.shared.backend;
-    // Skip a no-op reset to the defaults: the feature level may not allow shared settings yet.
+    // A reset to the defaults that changes nothing needs no log entry.
     let is_default = changes.iter().all(|(_, value)| *value == 0);
     let has_none = || {
         backend.usage().limit.is_none() && backend.eviction_policy() == EvictionPolicy::NoEviction
@@ -318,11 +318,9 @@ async fn set_shared(connection: &mut Connection, changes: Vec<(Setting, u64)>) -
     replicate(connection, ClusterCommand::Set(changes)).await
 }
 
-/// Like [`set_shared`], for notification flags. Below feature level 3, affects only this node.
+/// Like [`set_shared`], for notification flags. A backend without a log keeps them itself.
 async fn set_notify_flags(connection: &mut Connection, flags: Flags) -> bool {
     let backend = &connection.shared.backend;
-    // A joining node does not know the feature level yet.
-    backend.ready().await;
     if !backend.shares_notify_flags() {
         backend.set_notify_flags(flags);
         return true;

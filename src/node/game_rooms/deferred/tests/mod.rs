@@ -24,9 +24,8 @@ use crate::node::tests::{TEST_TIMEOUT, address, command, config, exec, parts};
 
 const PAUSE: Duration = Duration::from_millis(20);
 
-async fn start(network: &MemoryNetwork, number: u8, level: Level) -> Node {
-    let mut config = config(number, &[1, 2, 3], 3);
-    config.cluster.played_level = Some(level);
+async fn start(network: &MemoryNetwork, number: u8) -> Node {
+    let config = config(number, &[1, 2, 3], 3);
     let copy = if number > 3 { CopyMode::Never } else { CopyMode::Always };
     let node = Node::assemble_with_copy(config, parts(network, number), copy).await.unwrap();
     timeout(TEST_TIMEOUT, node.ready()).await.unwrap();
@@ -35,8 +34,8 @@ async fn start(network: &MemoryNetwork, number: u8, level: Level) -> Node {
 
 /// Starts three replicas, and then two light nodes.
 async fn fleet(network: &MemoryNetwork) -> Vec<Node> {
-    let mut nodes = join_all([1, 2, 3].map(|it| start(network, it, Level::NEWEST))).await;
-    nodes.extend(join_all([4, 5].map(|it| start(network, it, Level::NEWEST))).await);
+    let mut nodes = join_all([1, 2, 3].map(|it| start(network, it))).await;
+    nodes.extend(join_all([4, 5].map(|it| start(network, it))).await);
     nodes
 }
 
@@ -164,11 +163,6 @@ async fn nothing_is_deferred_while_somebody_may_look() {
     forget_readers(&nodes).await;
     nodes[2].set_notify_flags("Kh".parse().unwrap());
     assert!(!defers(&nodes[3], 2).await);
-
-    let network = MemoryNetwork::new(1);
-    let levels = [(1, Level::NEWEST), (2, Level::NEWEST), (3, Level::V0_4)];
-    let mixed = join_all(levels.map(|(number, level)| start(&network, number, level))).await;
-    assert!(!defers(&mixed[0], 2).await);
 }
 
 #[tokio::test(start_paused = true)]
