@@ -28,7 +28,6 @@ impl Signals {
         })
     }
 
-    #[doc(hidden)]
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -62,7 +61,6 @@ impl Signals {
         })
     }
 
-    #[doc(hidden)]
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.ctrl_c.recv() => {}

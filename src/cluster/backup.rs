@@ -107,7 +107,6 @@ impl Backup {
     }
 
     /// Drops what belongs to the former cluster's processes and to its store.
-    #[doc(hidden)]
     pub fn detached(mut self) -> Self {
         self.keyspace.end_all_sessions();
         self.keyspace.set_attachment(None);
@@ -115,12 +114,10 @@ impl Backup {
     }
 
     /// Makes a cluster that begins with this state the next formation of `history`.
-    #[doc(hidden)]
     pub fn continuing(self, history: History) -> Self {
         Self { history: Some(history), ..self }
     }
 
-    #[doc(hidden)]
     pub fn read_with_sessions(path: &Path, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let mut chunks = BackupFile::open(path)?;
@@ -138,7 +135,6 @@ impl Backup {
 
     /// Reads the log position from a saved state's header. Lists the voters, which may have later
     /// entries, only if there were several.
-    #[doc(hidden)]
     pub fn position_of(path: &Path) -> Option<Position> {
         let meta: SnapshotMeta = codec::decode(&BackupFile::open(path).ok()?.next()?.ok()?).ok()?;
         let last = meta.last_log_id?;
@@ -151,30 +147,25 @@ impl Backup {
         Some(Position { leader: None, ..position })
     }
 
-    #[doc(hidden)]
     pub const fn new(index: u64, keyspace: Keyspace) -> Self {
         Self { index, keyspace, history: None }
     }
 
-    #[doc(hidden)]
     pub fn apply(&mut self, index: u64, entry: &Entry) {
         self.keyspace.apply(index, entry);
         self.index = index;
     }
 
-    #[doc(hidden)]
     pub fn into_parts(self) -> (u64, Keyspace) {
         (self.index, self.keyspace)
     }
 
-    #[doc(hidden)]
     pub fn to_chunks(&self) -> mpsc::Receiver<Bytes> {
         let last_log_id = Some(foreign_id(NodeId::from_random(0), self.index));
         encode(SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, self.keyspace.snapshot())
     }
 
     /// Returns the contents of a backup file, or of an RDB file.
-    #[doc(hidden)]
     pub fn into_file(self, is_rdb: bool) -> Vec<u8> {
         let snapshot = self.keyspace.snapshot().without_bridge();
         let mut file = Vec::new();
@@ -280,7 +271,6 @@ impl Consensus {
 
     /// Encodes the current state as a backup. Calls `under_lock` with the applied index while no
     /// entry can be applied.
-    #[doc(hidden)]
     pub fn encode_state(&self, under_lock: impl FnOnce(u64)) -> mpsc::Receiver<Bytes> {
         let state = &self.shared.replica.state;
         let snapshot = state.with(|keyspace| {
@@ -291,13 +281,11 @@ impl Consensus {
         encode(state.snapshot_meta(), snapshot)
     }
 
-    #[doc(hidden)]
     pub fn with_state<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
         self.shared.replica.state.with(read)
     }
 
     /// Reports all further state changes to `recorder`, unless a recorder is already set.
-    #[doc(hidden)]
     pub fn set_recorder(&self, recorder: &Arc<dyn Recorder>) {
         let state = &self.shared.replica.state;
         state.recorder.get_or_init(|| Arc::clone(recorder));
@@ -307,14 +295,12 @@ impl Consensus {
         state.record_position(&**recorder);
     }
 
-    #[doc(hidden)]
     pub fn watch_history(&self) -> watch::Receiver<History> {
         self.shared.replica.links.watch_history()
     }
 
     /// Passes this stopped node's unapplied entries to the recorder, since another node may have
     /// acknowledged them. They stay unapplied, so no local caller treats them as committed.
-    #[doc(hidden)]
     pub fn record_unapplied(&self) {
         let replica = &self.shared.replica;
         // Stop applying first, so that the applied index cannot move during the copy.
@@ -336,13 +322,11 @@ impl Consensus {
 
     /// The lock of this node, for tests that kill it within their own process.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn host(&self) -> quorate_disk::locks::Host {
         self.shared.replica.links.host.clone()
     }
 
     /// Returns `true` if this node is a voter in the applied membership.
-    #[doc(hidden)]
     pub fn votes(&self) -> bool {
         self.shared.replica.state.votes(self.shared.replica.node)
     }

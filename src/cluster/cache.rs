@@ -13,7 +13,6 @@ use quorate_raft::session::tracking::Trackers;
 
 use super::Consensus;
 
-#[doc(hidden)]
 impl Consensus {
     pub fn trackers(&self) -> &Arc<Trackers> {
         &self.shared.replica.state.trackers

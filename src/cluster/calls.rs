@@ -51,7 +51,6 @@ impl Consensus {
 
     /// Like [`Consensus::submit_by`], but the requests have their place in the order of this node's
     /// writes on return. Returns `None`, without any effect, if that would need a wait.
-    #[doc(hidden)]
     pub fn try_submit(
         &self,
         requests: Vec<Request>,
@@ -80,7 +79,6 @@ impl Consensus {
     }
 
     /// Like [`Consensus::claim`], but checks the permissions of `caller`, if given.
-    #[doc(hidden)]
     pub async fn claim_for(
         &self,
         caller: Option<&Caller>,

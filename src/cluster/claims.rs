@@ -13,7 +13,6 @@ use tokio::sync::watch;
 
 use super::{Consensus, Vacancies};
 
-#[doc(hidden)]
 impl Consensus {
     pub fn with_claims<R>(
         &self,

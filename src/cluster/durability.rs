@@ -72,7 +72,6 @@ fn keeps_writes(later: FormationId, earlier: FormationId) -> bool {
             && later.epoch - earlier.epoch < LOSSY_EPOCHS_MIN
 }
 
-#[doc(hidden)]
 impl Consensus {
     /// Returns the formation that answers this node's calls, in either role.
     pub fn serving_formation(&self) -> FormationId {

@@ -19,7 +19,6 @@ impl Consensus {
         self.shared.replica.state.level()
     }
 
-    #[doc(hidden)]
     pub fn watch_level(&self) -> tokio::sync::watch::Receiver<Level> {
         self.shared.replica.state.level.subscribe()
     }
@@ -31,12 +30,10 @@ impl Consensus {
     }
 
     /// On the leader, returns the reason why the feature level is not being raised.
-    #[doc(hidden)]
     pub fn level_outlook(&self) -> Option<String> {
         self.shared.requests.features.outlook()
     }
 
-    #[doc(hidden)]
     pub fn stuck_reason(&self) -> Option<String> {
         self.shared.replica.stuck_reason()
     }

@@ -29,7 +29,6 @@ use super::{
     Origin, Record, newest,
 };
 
-#[doc(hidden)]
 impl Consensus {
     /// Records the traits that each node advertises, including this one.
     pub fn set_traits(&self, traits: OrdMap<NodeId, NodeTraits>) {

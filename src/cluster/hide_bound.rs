@@ -7,7 +7,6 @@
 
 use super::Consensus;
 
-#[doc(hidden)]
 impl Consensus {
     /// Replaces the session, restoring only state bound to clients. Returns `true` if this call
     /// started the replacement.

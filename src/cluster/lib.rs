@@ -69,46 +69,34 @@ pub use quorate_raft::config::{Config, Timing, Voting};
 pub use quorate_raft::error::Error;
 pub use quorate_raft::observers::lag::Lag;
 use quorate_raft::observers::shared::Observers;
-#[doc(hidden)]
 pub use quorate_raft::replica::budget::Budget;
 use quorate_raft::replica::cluster_time::ClusterTime;
-#[doc(hidden)]
 pub use quorate_raft::replica::copy::CopyGuard;
 pub use quorate_raft::replica::copy::CopyMode;
 use quorate_raft::replica::copy::CopyState;
 use quorate_raft::replica::engine::{EngineKey, Engines};
-#[doc(hidden)]
 pub use quorate_raft::replica::history::{History, Origin};
-#[doc(hidden)]
 pub use quorate_raft::replica::known_users::KnownUsers;
 use quorate_raft::replica::lease::Lease;
 use quorate_raft::replica::links::Links;
-#[doc(hidden)]
 pub use quorate_raft::replica::peers::{NodeTraits, with_hysteresis};
-#[doc(hidden)]
 pub use quorate_raft::replica::record::{ALL_LOST, Completeness, Kind, Position, Record, newest};
-#[doc(hidden)]
 pub use quorate_raft::replica::recorder::Recorder;
 use quorate_raft::replica::restart::{PROMISE_MAX, VoteGate};
 use quorate_raft::replica::role::RoleEvent;
 pub use quorate_raft::replica::roster::{SessionPeer, SessionPeers};
 use quorate_raft::replica::settings::AdoptedSettings;
-#[doc(hidden)]
 pub use quorate_raft::replica::settings::{FleetPolicy, LocalSettings, handshake_settings};
 use quorate_raft::replica::shared::Replica;
 use quorate_raft::replica::state::State;
-#[doc(hidden)]
 pub use quorate_raft::replica::state::Vacancies;
 pub use quorate_raft::replica::store::Store;
-#[doc(hidden)]
 pub use quorate_raft::replica::test_hook;
 use quorate_raft::replica::unreadable::DecodeFailure;
 use quorate_raft::replica::uplink::Uplink;
-#[doc(hidden)]
 pub use quorate_raft::replica::wire::{Advice, Directions};
 use quorate_raft::replica::yield_promise::YieldPromise;
 use quorate_raft::requests::departed::Departed;
-#[doc(hidden)]
 pub use quorate_raft::requests::departed::SessionTimeout;
 use quorate_raft::requests::features::Features;
 use quorate_raft::requests::index_queue::ReadIndexQueue;
@@ -116,13 +104,10 @@ use quorate_raft::requests::session_clocks::SessionClocks;
 use quorate_raft::requests::shared::Requests;
 use quorate_raft::requests::speculative::Sequencer;
 pub use quorate_raft::requests::speculative::Settings as ScriptSettings;
-#[doc(hidden)]
 pub use quorate_raft::session::batch::Sequence;
 use quorate_raft::session::batch::Submission;
 pub use quorate_raft::session::clients::{BOUND_MAX, Client, Clients};
-#[doc(hidden)]
 pub use quorate_raft::session::followers::{ChangeQueue, EntryChanges};
-#[doc(hidden)]
 pub use quorate_raft::session::lost_bindings::BoundItem;
 use quorate_raft::session::notices;
 pub use quorate_raft::session::notices::Notice;
@@ -132,11 +117,8 @@ pub use quorate_raft::session::progress::Progress;
 pub use quorate_raft::session::readers::StreamWait;
 pub use quorate_raft::session::receipts::Receipt;
 #[cfg(feature = "testing")]
-#[doc(hidden)]
 pub use quorate_raft::session::receipts::Receipts;
-#[doc(hidden)]
 pub use quorate_raft::session::removals::{Filter, Target};
-#[doc(hidden)]
 pub use quorate_raft::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -146,45 +128,32 @@ use tokio::time::Instant;
 
 pub use self::backup::{Backup, BackupError};
 pub use self::durability::DurableError;
-#[doc(hidden)]
 pub use self::fleet::probe;
 use self::light::shared::Light;
 pub use self::recovery::formation::Expect;
-#[doc(hidden)]
 pub use self::recovery::machine::decision::decide_alone;
 pub use self::recovery::machine::facts::Candidate;
-#[doc(hidden)]
 pub use self::recovery::machine::facts::{Arrival, DiscoveryState, DnsView, SeedView, Seniority};
-#[doc(hidden)]
 pub use self::recovery::manual_recovery::{KeptState, RecoveryMode, RecoveryReport};
 pub use self::recovery::manual_recovery::{Recovered, Refusal};
-#[doc(hidden)]
 pub use self::recovery::merges::DivergedState;
 use self::recovery::shared::Recovery;
 use self::recovery::{driver, formation, manual_recovery};
 pub use self::status::{Role, Status};
-#[doc(hidden)]
 pub use self::store::activity::ServerState;
 pub use self::store::hand_over::Stance;
-#[doc(hidden)]
 pub use self::store::head::Hold;
-#[doc(hidden)]
 pub use self::store::options::{Instance, StoreOptions};
-#[doc(hidden)]
 pub use self::store::owners::{OWNER_VARIABLE, Service, ServiceKind};
-#[doc(hidden)]
 pub use self::store::remote::{Remote, StoreAccess};
-#[doc(hidden)]
 pub use self::store_status::StoreStatus;
 use self::tasks::Inboxes;
 use self::voters::leave;
 use self::voters::shared::Voters;
 pub use self::voters::tracker::LastDecision;
-#[doc(hidden)]
 pub use self::voters::tracker::Turnover;
 
 /// Delay before the cluster automatically moves to a feature level that all members support.
-#[doc(hidden)]
 pub const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The inputs of [`Consensus::start`].
@@ -421,14 +390,12 @@ impl Consensus {
     }
 
     /// Returns `true` once this node ends its session in order to leave. It opens no other.
-    #[doc(hidden)]
     pub fn is_retired(&self) -> bool {
         self.shared.replica.state.pending.is_retired()
     }
 
     /// Stops opening sessions, as the first step of a leave does.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn retire(&self) {
         self.shared.replica.state.pending.retire();
     }
@@ -470,7 +437,6 @@ impl Consensus {
     }
 
     /// The first part of [`Self::hand_over`]: waits until this node's vote and copy are not needed.
-    #[doc(hidden)]
     pub async fn resign(&self) {
         leave::resign(&self.shared.voters).await;
         if self.await_acquisition().await {
@@ -479,25 +445,21 @@ impl Consensus {
     }
 
     /// Sets the draining nodes, which are chosen as voters only as a last resort.
-    #[doc(hidden)]
     pub fn set_draining(&self, nodes: &[NodeId]) {
         self.shared.voters.tracker.set_draining(nodes);
     }
 
     /// Returns the draining nodes whose votes stay where they are, while this node leads.
-    #[doc(hidden)]
     pub fn kept_drainers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.shared.voters.tracker.kept_drainers.subscribe()
     }
 
     /// Sets the nodes that a leaving node waits for, and those that it need not wait for.
-    #[doc(hidden)]
     pub fn set_turnover(&self, turnover: Turnover) {
         self.shared.voters.tracker.lock().gossip = turnover;
     }
 
     /// Returns the sessions that this node has ended for their silence, for other nodes' [`Turnover`].
-    #[doc(hidden)]
     pub fn timed_out_sessions(&self) -> Vec<SessionTimeout> {
         let listed = self.shared.voters.tracker.lock().gossip.listed.clone();
         self.shared.requests.departed.timeouts(&listed)
@@ -533,7 +495,6 @@ impl Consensus {
     }
 
     /// Like [`Self::recover`], and describes the state that the cluster continues from.
-    #[doc(hidden)]
     pub fn recover_with(
         &self,
         mode: RecoveryMode,
@@ -564,7 +525,6 @@ impl Consensus {
     ///
     /// The released lock proves to the other processes that this node is dead and its journal is
     /// final. So it is released last, when nothing can apply an entry or start an engine.
-    #[doc(hidden)]
     pub fn abort(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let replica = &self.shared.replica;
@@ -613,7 +573,6 @@ impl Consensus {
 
     /// Closes the journal and the data folder of a node that has stopped, so that another node of
     /// this process can use the folder while handles of this one remain.
-    #[doc(hidden)]
     pub fn close_files(&self) {
         let replica = &self.shared.replica;
         replica.state.record(|recorder| recorder.close_files());

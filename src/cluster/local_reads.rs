@@ -37,7 +37,6 @@ impl Consensus {
         self.shared.replica.state.read(at, requests, seen)
     }
 
-    #[doc(hidden)]
     pub fn key_stats(&self) -> KeyStats {
         *self.shared.replica.state.tally.lock()
     }
@@ -63,7 +62,6 @@ impl Consensus {
     }
 
     /// Returns a channel with the index of the last entry that this node has applied.
-    #[doc(hidden)]
     pub fn watch_applied(&self) -> watch::Receiver<u64> {
         self.shared.replica.state.applied()
     }
@@ -80,14 +78,12 @@ impl Consensus {
     }
 
     /// Returns the contents of `key` in this node's state, and a queue of its later changes.
-    #[doc(hidden)]
     pub fn follow_key(&self, key: FollowedKey) -> (Contents, ChangeQueue) {
         let state = &self.shared.replica.state;
         state.with(|keyspace| state.key_followers.add(keyspace, key))
     }
 
     /// Returns `true` if `key` has a follower that reads from this node's state.
-    #[doc(hidden)]
     pub fn is_followed(&self, key: &FollowedKey) -> bool {
         self.shared.replica.state.key_followers.contains(key)
     }
@@ -110,7 +106,6 @@ impl Consensus {
 #[cfg(feature = "testing")]
 impl Consensus {
     /// Returns the numbers of blocked clients and of unconfirmed pops in the cluster.
-    #[doc(hidden)]
     pub fn wait_counts(&self) -> (usize, usize) {
         self.shared.replica.state.with(|keyspace| (keyspace.waiting(), keyspace.unconfirmed()))
     }

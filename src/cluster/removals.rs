@@ -10,7 +10,6 @@ use quorate_raft::session::pending::PendingWrites;
 
 use super::{BoundItem, Consensus};
 
-#[doc(hidden)]
 impl Consensus {
     pub fn pending_writes(&self) -> &PendingWrites {
         &self.shared.replica.state.pending

@@ -31,7 +31,6 @@ const SWITCH_PAUSE: Duration = Duration::from_millis(1);
 /// Number of light nodes at which the others meet when all replicas are gone.
 const MEETING_POINTS: usize = 8;
 
-#[doc(hidden)]
 impl Consensus {
     /// Returns `true` if a gateway serves this node's calls, or the node has no role yet.
     pub fn is_light(&self) -> bool {

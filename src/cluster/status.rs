@@ -106,13 +106,11 @@ impl Consensus {
     }
 
     /// Returns the largest state that this node has memory for.
-    #[doc(hidden)]
     pub fn own_capacity(&self) -> u64 {
         self.shared.requests.own_capacity()
     }
 
     /// The largest state that the smallest member can hold.
-    #[doc(hidden)]
     pub fn state_capacity(&self) -> u64 {
         self.shared
             .replica
@@ -122,7 +120,6 @@ impl Consensus {
     }
 
     /// Returns a snapshot of all keys that shares its data with the state.
-    #[doc(hidden)]
     pub fn all_keys(&self) -> AllKeys {
         self.shared.replica.state.with(Keyspace::all_keys)
     }
@@ -165,7 +162,6 @@ impl Consensus {
     }
 
     /// Like [`Consensus::status`], but does not count the bound state of every session.
-    #[doc(hidden)]
     pub fn brief_status(&self) -> Status {
         let status = self.replica_status();
         let replica = &self.shared.replica;

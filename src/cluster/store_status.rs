@@ -45,7 +45,6 @@ pub struct StoreStatus {
     pub received_bytes: u64,
 }
 
-#[doc(hidden)]
 impl Consensus {
     /// Passes on the store of this node's setting, and the means to open one that the state names.
     pub fn set_store(&self, access: StoreAccess, remote: Option<Arc<Remote>>) {

@@ -24,7 +24,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of nodes that are asked at a time. A light node must be dialled first.
 const CALLS_MAX: usize = 32;
 
-#[doc(hidden)]
 impl Consensus {
     pub fn users(&self) -> &watch::Sender<KnownUsers> {
         &self.shared.replica.state.users

@@ -34,7 +34,6 @@ impl Default for Timing {
     }
 }
 
-#[doc(hidden)]
 impl Timing {
     pub const fn from_settings(settings: &Settings) -> Self {
         Self {
@@ -97,7 +96,6 @@ pub struct Voting {
     pub replace_after: Duration,
 }
 
-#[doc(hidden)]
 impl Voting {
     /// The value that `"auto"` parses to.
     pub const REPLACE_AUTO: Duration = Duration::from_secs(10);

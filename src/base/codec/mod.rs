@@ -76,7 +76,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 }
 
 /// Decodes a value from the start of `bytes`. Also returns the number of bytes left.
-#[doc(hidden)]
 pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), Error> {
     let (&version, rest) = bytes.split_first().ok_or(Error::Empty)?;
     if version != VERSION {

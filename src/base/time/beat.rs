@@ -24,7 +24,6 @@ pub fn next(period: Duration) -> Sleep {
 }
 
 /// Returns an interval that ticks immediately and then on each beat of `period`.
-#[doc(hidden)]
 pub fn every(period: Duration) -> Interval {
     let mut ticks =
         interval_at(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period), period);

@@ -19,10 +19,8 @@ use parking_lot::Mutex;
 
 /// The URL of the test fleet that has started this process. It overrides all other settings. No
 /// user sets it, so no `.env` file overwrites it.
-#[doc(hidden)]
 pub const TEST_FLEET: &str = "QUORATE_TEST_FLEET";
 /// The rendezvous folder that belongs to [`TEST_FLEET`].
-#[doc(hidden)]
 pub const TEST_FOLDER: &str = "QUORATE_TEST_FLEET_FOLDER";
 
 static DEFAULT: Mutex<Variables> = Mutex::new(Variables { given: None, inherits: true });
@@ -98,19 +96,16 @@ impl Variables {
 }
 
 /// Returns a variable of the current set, or `None` if it is unset or empty.
-#[doc(hidden)]
 pub fn get(name: &str) -> Option<OsString> {
     Variables::current().get(name).filter(|value| !value.is_empty())
 }
 
 /// Like [`get`], but replaces bytes that are not Unicode.
-#[doc(hidden)]
 pub fn text(name: &str) -> Option<String> {
     get(name).map(|value| value.to_string_lossy().into_owned())
 }
 
 /// Returns the folder for temporary files.
-#[doc(hidden)]
 pub fn temp_dir() -> PathBuf {
     let names: &[&str] = if cfg!(windows) { &["TMP", "TEMP"] } else { &["TMPDIR"] };
     names.iter().find_map(|name| get(name)).map_or_else(std::env::temp_dir, PathBuf::from)

@@ -141,7 +141,6 @@ impl BlockingCommand {
     }
 
     /// Returns `true` if the command takes elements that are put back unless they are confirmed.
-    #[doc(hidden)]
     pub const fn is_pop(&self) -> bool {
         matches!(self, Self::Pop { .. } | Self::PopFirst { .. } | Self::PopSorted { .. })
     }

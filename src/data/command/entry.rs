@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::cluster::Agreement;
 use super::eviction::Victim;
 pub use super::extensions::attachment::Attachment;
-#[doc(hidden)]
 pub use super::extensions::attachment::Ticket;
 pub use super::extensions::session::{SessionChange, SessionRole};
 use super::{Command, Level};
@@ -143,7 +142,6 @@ pub struct Entry {
 }
 
 impl Entry {
-    #[doc(hidden)]
     pub fn requests(&self) -> &[Request] {
         match &self.action {
             Action::Batch { requests, .. } => requests,

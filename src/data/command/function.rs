@@ -207,7 +207,6 @@ pub fn too_many() -> Error {
 }
 
 /// Builds an error that quotes a client's argument, truncated and without line breaks.
-#[doc(hidden)]
 pub fn error_quoting(before: &str, word: &[u8], after: &str) -> Error {
     let word = String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word));
     Error::Text(format!("ERR {before}{}{after}", word.replace(['\r', '\n'], " ")).into())

@@ -33,7 +33,6 @@ pub fn matching<'a, T: Copy>(
 }
 
 /// Returns the bindable keys that `command` writes: a single key, or key-value pairs.
-#[doc(hidden)]
 pub fn bindable_keys(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
     let single_key = match command {
         Command::String(StringCommand::SetMany { pairs } | StringCommand::SetManyNew { pairs }) => {

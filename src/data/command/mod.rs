@@ -26,7 +26,6 @@ mod port;
 pub mod publish;
 pub mod reply;
 pub mod script;
-#[doc(hidden)]
 pub mod script_notes;
 mod sets;
 mod sorted_sets;

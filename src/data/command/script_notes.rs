@@ -19,7 +19,6 @@ const WORD_COST: usize = 8;
 /// Traced arguments are truncated to this length.
 const WORD_BYTES_MAX: usize = 1000;
 
-#[doc(hidden)]
 impl Request {
     pub fn as_slice(&self) -> &[Operation] {
         match self {
@@ -59,7 +58,6 @@ impl Request {
 impl Run {
     /// Asks the leader to wrap the reply in a [`Trace`], and returns the tag that will mark it.
     /// `nonce` must be random, so that no reply of a script can pass for a trace.
-    #[doc(hidden)]
     pub fn request_trace(&mut self, nonce: u64) -> Bytes {
         let tag = Bytes::from([TRACE, nonce.to_string().as_bytes()].concat());
         self.bindings.push((tag.clone(), Binding::None));

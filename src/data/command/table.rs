@@ -120,7 +120,6 @@ impl Spec {
     }
 
     /// Parses a request that [`resolve`] has matched to this row.
-    #[doc(hidden)]
     pub fn parse_request(&self, words: &[Bytes]) -> Result<Command, Error> {
         let parse = self.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
         let name_words = if self.name.contains('|') { 2 } else { 1 };

@@ -22,7 +22,6 @@ impl Keyspace {
         self.bridge.as_ref()
     }
 
-    #[doc(hidden)]
     pub fn has_script(&self, name: ScriptName) -> bool {
         self.scripts.get(name).is_some()
     }

@@ -12,7 +12,6 @@ const BYTES_MAX: usize = 8 * 1024 * 1024;
 const KEY_OVERHEAD: usize = 48;
 
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Changes {
     /// Changed keys of any database, each with the position of the request that changed it. The
     /// position is `None` for expiry, eviction and the release of bound state.
@@ -40,7 +39,6 @@ impl Changes {
     }
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Marks the next entry as committed rather than speculative, and resets change tracking.
     pub fn begin_committed(&mut self, track_changes: bool) {

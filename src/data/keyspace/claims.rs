@@ -128,18 +128,15 @@ impl Claims {
     }
 
     /// Returns a lower bound that all future epochs exceed.
-    #[doc(hidden)]
     pub const fn last_epoch(&self) -> u64 {
         self.epochs.last
     }
 
-    #[doc(hidden)]
     pub fn saved(&self, name: &[u8]) -> Option<Bytes> {
         self.get(name)?.saved.clone()
     }
 
     /// Returns the owned names that start with `prefix`, each with its owner.
-    #[doc(hidden)]
     pub fn owned_with_prefix(
         &self,
         prefix: &'static [u8],
@@ -149,26 +146,22 @@ impl Claims {
         under.filter_map(|(name, (claim, _))| Some((name, claim.session()?)))
     }
 
-    #[doc(hidden)]
     pub fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
         let from = self.owned.iter_from((session, Bytes::new())).map(|(key, ())| key);
         from.take_while(move |(owner, _)| *owner == session).map(|(_, name)| name)
     }
 
     /// Returns the names for which the end of `session` could count as a failure of their owner.
-    #[doc(hidden)]
     pub fn on_probation(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
         self.owned_by(session).filter(|name| self.get(name).is_some_and(|it| it.attempts > 0))
     }
 
     /// Returns the sequence number of the latest vacancy.
-    #[doc(hidden)]
     pub const fn last_vacancy(&self) -> u64 {
         self.last_vacancy
     }
 
     /// Returns the still vacant names whose sequence number is greater than `after`.
-    #[doc(hidden)]
     pub fn vacant(&self, after: u64) -> impl Iterator<Item = (u64, &Bytes)> {
         self.vacant.iter_from(after.saturating_add(1)).map(|(number, name)| (*number, name))
     }

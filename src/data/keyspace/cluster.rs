@@ -40,24 +40,20 @@ impl Keyspace {
     }
 
     /// Returns the shared settings, once the log has them.
-    #[doc(hidden)]
     pub const fn shared(&self) -> Option<SharedSettings> {
         self.shared
     }
 
     /// Returns the cluster-wide notification flags and the revision at which they were set.
-    #[doc(hidden)]
     pub const fn notify_choice(&self) -> Option<(u16, u64)> {
         self.notify
     }
 
-    #[doc(hidden)]
     pub fn attachment(&self) -> Option<&Arc<Attachment>> {
         self.claims.attachment.as_ref()
     }
 
     /// Also raises the level of a new or restored state that begins with a store.
-    #[doc(hidden)]
     pub fn set_attachment(&mut self, attachment: Option<Attachment>) {
         if attachment.is_some() {
             self.level = self.level.max(Level::V0_5);
@@ -73,7 +69,6 @@ impl Keyspace {
     }
 
     /// Sets the limits that apply until the log has settings.
-    #[doc(hidden)]
     pub const fn set_first_limits(&mut self, limits: Limits) {
         if self.shared.is_none() {
             self.limits = limits;

@@ -20,7 +20,6 @@ const TOMBSTONES_MAX: usize = 1024;
 /// A part of the state that the merge after a split treats as a whole. Items are copied into the
 /// winning cluster in the order of these variants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Item {
     User(Bytes),
     Setting(Setting),

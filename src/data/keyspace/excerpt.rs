@@ -16,7 +16,6 @@ use super::{Keyspace, Left, Outcome, Owner, Session, Taken, TakenWhat};
 
 /// The state of one session. An `ExcerptChange` never updates `session` or `waits`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Excerpt {
     pub session: Option<(SessionId, Session)>,
     pub waits: OrdSet<WaitId>,
@@ -31,7 +30,6 @@ pub struct Excerpt {
 
 /// The new contents of a part of an [`Excerpt`]. `None` removes the part.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum ExcerptChange {
     Value(Owner, ValuePath, Option<TakenWhat>),
     Claim(Bytes, Option<(u64, bool)>),
@@ -40,7 +38,6 @@ pub enum ExcerptChange {
 
 pub(super) type ExcerptChanges = OrdMap<SessionId, Vec<ExcerptChange>>;
 
-#[doc(hidden)]
 impl Excerpt {
     /// Returns the bound values, in the form of [`Keyspace::bound_by`].
     pub fn bound(&self) -> Vec<(Owner, Vec<Taken>)> {
@@ -85,7 +82,6 @@ impl Excerpt {
 impl Taken {
     /// Returns a hash of `client` and of this value's database, key and field or member. It is
     /// equal on all nodes.
-    #[doc(hidden)]
     pub fn fingerprint(&self, client: u64) -> u64 {
         let part = match &self.what {
             TakenWhat::Key { .. } | TakenWhat::Share { .. } => None,
@@ -100,7 +96,6 @@ impl Taken {
 
 impl Outcome {
     /// Returns the fingerprints of the bound values of `session` that the entry has removed.
-    #[doc(hidden)]
     pub fn fingerprints(&self, session: SessionId) -> Vec<u64> {
         let owners = self.taken.iter().filter(|(owner, _)| owner.session == session);
         owners.flat_map(|(owner, all)| all.iter().map(|it| it.fingerprint(owner.client))).collect()
@@ -122,7 +117,6 @@ fn update<K: Ord, V>(map: &mut OrdMap<K, V>, key: K, value: Option<V>) {
     };
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Returns a field of a hash in database 0, if it is bound to the node of `session` and has no
     /// deadline.

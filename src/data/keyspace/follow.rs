@@ -187,7 +187,6 @@ impl Recording {
     }
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Records the changes of `keys` until [`Self::take_recording`].
     pub fn start_recording(&mut self, keys: Arc<FollowedKeys>) {

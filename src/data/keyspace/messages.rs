@@ -51,14 +51,12 @@ impl MessageCount {
 
 /// A message published by the last applied entry.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct LoggedMessage {
     /// The number of the entry's keyspace notifications that precede this message.
     pub after: usize,
     pub message: Message,
 }
 
-#[doc(hidden)]
 impl Keyspace {
     pub(super) fn publish(&mut self, command: &PublishCommand) -> Reply {
         let PublishCommand::Send(message) = command;

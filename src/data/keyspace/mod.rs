@@ -32,7 +32,6 @@ mod edits;
 mod eviction;
 mod excerpt;
 mod expiry;
-#[doc(hidden)]
 pub mod follow;
 mod fork;
 mod hashes;
@@ -69,35 +68,26 @@ use serde::{Deserialize, Serialize};
 pub use self::answer::{Answer, ELEMENTS_MAX, too_many_elements};
 pub use self::bound::released::{Left, Owner, Taken, TakenWhat};
 use self::bound::stakes::StakeTable;
-#[doc(hidden)]
 pub use self::changes::Changes;
 pub use self::claims::Claims;
-#[doc(hidden)]
 pub use self::claims::FAILURES_MAX;
 pub(crate) use self::cluster::SharedSettings;
-#[doc(hidden)]
 pub use self::collections::chunks::{Part, PartVersion};
-#[doc(hidden)]
 pub use self::cost::footprint::{AllKeys, KeySize};
 use self::cost::quota::Allowance;
 pub use self::cost::quota::Usage;
 use self::eviction::Eviction;
-#[doc(hidden)]
 pub use self::excerpt::{Excerpt, ExcerptChange};
-#[doc(hidden)]
 pub use self::hashes::fields::Hash;
 use self::lua::interpreter::SpeculativeRun;
 pub use self::lua::interpreter::{Calls, Interpreter, ScriptLimits, Stopped};
-#[doc(hidden)]
 pub use self::lua::libraries::Libraries;
 pub use self::lua::speculative_run::Rehearsed;
 use self::lua::store::ScriptStore;
-#[doc(hidden)]
 pub use self::messages::LoggedMessage;
 pub(crate) use self::messages::MessageCount;
 use self::notifications::Notifications;
 pub use self::notifications::{Flags, Notification, UnknownFlag, What};
-#[doc(hidden)]
 pub use self::protected::{COUNT_MARKERS_KEY, may_need_protection, reserve_group};
 pub use self::read::Seen;
 use self::records::access::Writer;
@@ -109,16 +99,12 @@ use self::records::value::Record;
 pub use self::session::Session;
 use self::session::{SerialStatus, ServedWait, Sessions};
 pub use self::snapshot::Snapshot;
-#[doc(hidden)]
 pub use self::snapshot::diff::Change;
-#[doc(hidden)]
 pub use self::snapshot::merge;
 pub use self::snapshot::restore::{Error, Restore};
-#[doc(hidden)]
 pub use self::stats::KeyStats;
 pub use self::streams::appended::Grown;
 use self::users::Guard;
-#[doc(hidden)]
 pub use self::users::Users;
 use self::waits::unconfirmed::UnconfirmedByWait;
 use self::waits::wait::Waits;
@@ -355,7 +341,6 @@ impl Keyspace {
     }
 
     /// Returns `name` as it appears in [`Self::kinds`], if it names a type.
-    #[doc(hidden)]
     pub fn kind_name(name: &str) -> Option<&'static str> {
         ["string", "list", "set", "zset", "hash", "stream"].into_iter().find(|it| *it == name)
     }

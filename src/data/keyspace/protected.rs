@@ -207,7 +207,6 @@ impl Keyspace {
     }
 
     /// Returns `true` if the leader should run `requests` on its fork before it logs them.
-    #[doc(hidden)]
     pub fn needs_protection(&self, requests: &[Request]) -> bool {
         let all = || requests.iter().flat_map(Request::as_slice);
         // Count the state as full one reserve early, because it lacks the writes in flight.

@@ -87,7 +87,6 @@ impl Keyspace {
     }
 
     /// Like [`Self::answer_seeded`], but also adds hits and misses to `stats`.
-    #[doc(hidden)]
     pub fn answer_counted(
         &self,
         at: Timestamp,
@@ -127,7 +126,6 @@ impl Keyspace {
 
     /// Returns a hash to read outside the state's lock, or `None` if it or any field has a
     /// deadline.
-    #[doc(hidden)]
     pub fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
         let record = self.databases.get(usize::from(database))?.get(key)?;
         let hash = Hash::shared(&record.value)?;
@@ -136,7 +134,6 @@ impl Keyspace {
 
     /// Returns up to `limit` keys that end with `suffix` and have something bound, each with its
     /// database, in no order. Cost: O(bound keys).
-    #[doc(hidden)]
     pub fn bound_keys_ending_with(&self, suffix: &[u8], limit: usize) -> Vec<(u8, Bytes)> {
         let databases = (0..=u8::MAX).zip(self.bound.databases());
         let keys = databases.flat_map(|(database, shards)| {

@@ -33,7 +33,6 @@ pub struct Session {
     pub placement: Placement,
     /// Random number chosen by the node, which identifies a duplicate `Open`.
     pub(crate) nonce: u64,
-    #[doc(hidden)]
     pub role: SessionRole,
     last_serial: u64,
     replies: VecDeque<(u64, Arc<[Reply]>)>,
@@ -67,7 +66,6 @@ pub(crate) enum SerialStatus {
 pub(crate) type Sessions = BTreeMap<SessionId, Session>;
 
 impl Session {
-    #[doc(hidden)]
     pub const fn new(node: NodeId, placement: Placement, nonce: u64) -> Self {
         Self {
             node,

@@ -8,7 +8,6 @@ use std::ops::AddAssign;
 use super::Keyspace;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct KeyStats {
     /// Lookups by reads that found the key.
     pub hits: u64,
@@ -33,7 +32,6 @@ impl AddAssign for KeyStats {
 
 impl Keyspace {
     /// Takes the counts accumulated since the last call.
-    #[doc(hidden)]
     pub fn take_stats(&mut self) -> KeyStats {
         std::mem::take(&mut self.notifications.stats)
     }

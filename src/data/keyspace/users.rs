@@ -28,7 +28,6 @@ const FILES_MAX: usize = 1024;
 static UNCHANGED_DEFAULT: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::unrestricted()));
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Users {
     /// Contains `default` only after it has been modified.
     pub(super) stored: OrdMap<Bytes, Arc<User>>,
@@ -36,7 +35,6 @@ pub struct Users {
     pub files: Vec<u64>,
 }
 
-#[doc(hidden)]
 impl Users {
     pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.stored.get(name).or_else(|| (name == b"default").then(|| &*UNCHANGED_DEFAULT))
@@ -147,7 +145,6 @@ impl Guard {
 
 impl Keyspace {
     /// Returns the users. Each change allocates a new `Arc`, so equal pointers mean equal users.
-    #[doc(hidden)]
     pub const fn users(&self) -> &Arc<Users> {
         &self.users
     }

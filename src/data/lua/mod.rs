@@ -45,7 +45,6 @@ mod value;
 use bytes::Bytes;
 
 use self::library::LibraryCache;
-#[doc(hidden)]
 pub use self::library::read_libraries;
 pub use self::limits::{Config, Limits, Watch};
 use self::sandbox::Sandbox;

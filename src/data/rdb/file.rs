@@ -102,7 +102,6 @@ impl<R: Read> FileReader<R> {
 
     /// Like [`FileReader::new`], but defers the version check to [`FileReader::next_key`], so that
     /// the error can name the server.
-    #[doc(hidden)]
     pub fn open(source: R) -> Result<Self, Error> {
         let mut input = Input::new(source, Limits::NONE);
         let head = input.array::<9>()?;
@@ -126,7 +125,6 @@ impl<R: Read> FileReader<R> {
     }
 
     /// Describes the server that wrote the file, and the unreadable key, for error messages.
-    #[doc(hidden)]
     pub fn origin(&self) -> String {
         let server = self.server.as_deref().unwrap_or("an unknown server");
         let key = self.failed_key.as_ref().map(|key| format!(", key '{key}'")).unwrap_or_default();

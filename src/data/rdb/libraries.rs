@@ -20,7 +20,6 @@ pub(crate) fn put_library(out: &mut Vec<u8>, code: &[u8]) {
     put_text(out, code);
 }
 
-#[doc(hidden)]
 pub fn dump_libraries<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut payload = Vec::new();
     codes.into_iter().for_each(|code| put_library(&mut payload, code));

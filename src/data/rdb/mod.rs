@@ -53,13 +53,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::file::{FileEntry, FileReader, LeftOut, is_file};
 pub use self::input::{Error, Limits};
-#[doc(hidden)]
 pub use self::libraries::dump_libraries;
 pub(crate) use self::libraries::{put_library, restore_libraries};
 pub use self::payload::restore;
 pub use self::stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId};
 pub use self::valkey::file_for_valkey;
-#[doc(hidden)]
 pub use self::valkey::payload_for_valkey;
 #[cfg(test)]
 pub(crate) use self::write::seal_payload;

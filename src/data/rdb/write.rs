@@ -139,7 +139,6 @@ impl FileWriter {
     }
 
     /// Returns `true` if `piece` looks like the trailer from [`FileWriter::end`].
-    #[doc(hidden)]
     pub const fn is_end(piece: &[u8]) -> bool {
         matches!(piece, [255, _, _, _, _, _, _, _, _])
     }

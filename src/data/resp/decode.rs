@@ -179,7 +179,6 @@ impl Decoder {
     }
 
     /// Returns the buffer size needed for the large argument being received, if any.
-    #[doc(hidden)]
     pub fn pending_bulk_len(&self) -> Option<usize> {
         self.bulk.filter(|_| self.has_own_buffer).map(|length| length.saturating_add(2))
     }

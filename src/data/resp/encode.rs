@@ -63,7 +63,6 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes an unsigned integer, saturating at `i64::MAX`.
-    #[doc(hidden)]
     pub fn unsigned(&mut self, number: impl TryInto<i64>) {
         self.integer(number.try_into().unwrap_or(i64::MAX));
     }
@@ -109,7 +108,6 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a complete array of bulk strings.
-    #[doc(hidden)]
     pub fn bulk_array(&mut self, items: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
         self.array(items.len());
         items.for_each(|item| self.bulk(item.as_ref()));
@@ -124,14 +122,12 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a map entry whose value is a bulk string.
-    #[doc(hidden)]
     pub fn field(&mut self, name: &str, value: impl AsRef<[u8]>) {
         self.bulk(name.as_bytes());
         self.bulk(value.as_ref());
     }
 
     /// Writes a map entry whose value is an unsigned integer.
-    #[doc(hidden)]
     pub fn unsigned_field(&mut self, name: &str, number: impl TryInto<i64>) {
         self.bulk(name.as_bytes());
         self.unsigned(number);

@@ -86,7 +86,6 @@ pub fn decode_value(buffer: &mut BytesMut) -> Result<Option<Value>, ValueError> 
 }
 
 /// Like [`decode_value`], but returns the reply's raw bytes.
-#[doc(hidden)]
 pub fn split_reply(buffer: &mut BytesMut) -> Result<Option<BytesMut>, ValueError> {
     Ok(measure(buffer)?.map(|length| buffer.split_to(length)))
 }

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 /// Says which locks a process holds. The order of the fields is a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct LockMark {
     pub node: NodeId,
     /// The boot id, and what else must be equal for two processes to read the same `uptime`.

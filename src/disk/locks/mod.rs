@@ -30,10 +30,8 @@ use quorate_base::time::Timestamp;
 pub use self::error::Error;
 pub use self::evidence::{Claim, Evidence};
 pub use self::folder::{Folder, LockGuard, Share};
-#[doc(hidden)]
 pub use self::kernel::{KernelLocks, LockMark};
 pub use self::memory::MemoryHost;
-#[doc(hidden)]
 pub use self::origin::{check_replaceable, is_own_file, is_own_text};
 pub use self::watch::Watch;
 
@@ -63,7 +61,6 @@ enum Backend {
 
 /// The lock files that were held at their last probe. To probe an open file is far cheaper.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct OpenLocks(OrdMap<NodeId, File>);
 
 impl OpenLocks {
@@ -129,7 +126,6 @@ impl Place {
     }
 
     /// Returns the machine's boot id, if the OS provides one.
-    #[doc(hidden)]
     pub fn boot_id(&self) -> Option<String> {
         match self {
             Self::Folder(_) => lock_file::boot_id().ok().filter(|id| id != lock_file::NO_BOOT_ID),
@@ -139,7 +135,6 @@ impl Place {
     }
 
     /// Returns `true` if `node` has a lock file that may predate this boot. Opens one file.
-    #[doc(hidden)]
     pub fn is_from_earlier_boot(&self, node: NodeId) -> bool {
         match self {
             Self::Folder(folder) => lock_file::is_from_earlier_boot(folder, node),
@@ -166,13 +161,11 @@ impl Host {
     }
 
     /// Returns `true` if this is a real machine, whose kernel has [`KernelLocks`].
-    #[doc(hidden)]
     pub fn is_real(&self) -> bool {
         matches!(&*self.0, Backend::File(_))
     }
 
     /// Stands for [`KernelLocks::hold`] on a host in memory.
-    #[doc(hidden)]
     pub fn simulated_mark(&self, node: NodeId, now: Timestamp) -> Option<LockMark> {
         let Backend::Memory(lock) = &*self.0 else { return None };
         let uptime = now.since(Timestamp::ZERO);
@@ -180,7 +173,6 @@ impl Host {
     }
 
     /// Stands for [`KernelLocks::age_at_end`] on a host in memory.
-    #[doc(hidden)]
     pub fn simulated_age_at_end(&self, mark: &LockMark, now: Timestamp) -> Option<Duration> {
         let own = self.simulated_mark(mark.node, now).filter(|it| it.kernel == mark.kernel)?;
         let has_ended = matches!(self.evidence(mark.node), Evidence::Dead { .. });
@@ -189,13 +181,11 @@ impl Host {
 
     /// Returns `true` if an in-memory `node` left a lock file with a different boot id. This proves
     /// its exit only if it ran on this machine, since the folder may be copied or shared.
-    #[doc(hidden)]
     pub fn is_from_other_boot(&self, node: NodeId) -> bool {
         matches!(&*self.0, Backend::File(file) if file.is_from_other_boot(node))
     }
 
     /// Invalidates the stale lock file of a node that now runs elsewhere. A held lock is untouched.
-    #[doc(hidden)]
     pub fn invalidate(&self, node: NodeId) -> Result<(), Error> {
         match &*self.0 {
             Backend::File(file) => file.invalidate(node),
@@ -294,7 +284,6 @@ impl Host {
     }
 
     /// Recreates the lock file and its folder if they were removed.
-    #[doc(hidden)]
     pub fn repair(&self, is_durable: bool) -> Result<(), Error> {
         if let Backend::File(file) = &*self.0 { file.repair(is_durable) } else { Ok(()) }
     }

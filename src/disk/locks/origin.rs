@@ -25,7 +25,6 @@ pub fn is_own_file(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) -> bool {
 }
 
 /// Fails if writing to `path` would replace a file for which [`is_own_file`] is `false`.
-#[doc(hidden)]
 pub fn check_replaceable(path: &Path, is_format: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
     // In this order, because another process may remove the file meanwhile.
     let is_free = || is_own_file(path, is_format) || fs::symlink_metadata(path).is_err();

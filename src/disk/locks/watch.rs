@@ -30,7 +30,6 @@ impl Watch {
     }
 
     /// Returns `true` if [`Watch::changed`] is only a timer.
-    #[doc(hidden)]
     pub const fn is_polling(&self) -> bool {
         self.0.is_none()
     }

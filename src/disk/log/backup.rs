@@ -38,7 +38,6 @@ impl BackupFile {
     }
 
     /// Opens an append-only file. A torn last chunk counts as the end; other damage is an error.
-    #[doc(hidden)]
     pub fn open_appended(path: &Path) -> Result<Self, Error> {
         Ok(Self { is_append_only: true, ..Self::open(path)? })
     }

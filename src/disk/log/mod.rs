@@ -25,7 +25,6 @@
 //! | `yielding` | An empty marker that exists while those files are being renamed. | `aside.rs` |
 //! | `dump.rdb` | The file that `SAVE` writes, in the format of Redis. | `src/node/redis_clients/dumps.rs` |
 
-#[doc(hidden)]
 pub mod aside;
 mod backup;
 mod crc;

@@ -98,7 +98,6 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
 
     /// Like [`Self::submit`], but if `reset` is set, first starts an empty log that keeps only
     /// those slots. A reset must not be submitted while other writes are queued.
-    #[doc(hidden)]
     pub async fn submit_with(
         &self,
         reset: Option<&'static [u8]>,
@@ -146,7 +145,6 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
     }
 
     /// Lets the thread write what is queued, free the disk and end. Later writes fail.
-    #[doc(hidden)]
     pub fn close(&self) {
         if let Queue::Thread(outbox) = &self.queue {
             outbox.lock().take();

@@ -54,7 +54,6 @@ pub enum Cause {
 
 impl Error {
     /// Returns the error for a request that the store has rejected without any effect.
-    #[doc(hidden)]
     pub fn rejected(cause: Cause, text: impl Display) -> Self {
         // The manual quotes the words for a refused key.
         let text = match cause {
@@ -86,23 +85,19 @@ impl Error {
         if let Self::Rejected { cause, .. } = self { Some(*cause) } else { None }
     }
 
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.cause() == Some(Cause::Full)
     }
 
-    #[doc(hidden)]
     pub fn is_too_large(&self) -> bool {
         self.cause() == Some(Cause::TooLarge)
     }
 
-    #[doc(hidden)]
     pub fn is_access_refused(&self) -> bool {
         self.cause() == Some(Cause::KeyRefused)
     }
 
     /// Returns this error for a write that may have taken effect, as through an earlier attempt.
-    #[doc(hidden)]
     pub fn in_doubt(self) -> Self {
         let is_in_doubt = true;
         match self {
@@ -133,7 +128,6 @@ impl Error {
     }
 
     /// Returns a failure without effect that has this error's cause, and `context` before its text.
-    #[doc(hidden)]
     pub fn failed_with(self, context: &str) -> Self {
         let error = self.without_effect();
         let text = format!("{context}{error}");

@@ -34,7 +34,6 @@ use tokio::sync::OnceCell;
 pub use self::error::{Cause, Error};
 pub use self::location::Location;
 pub use self::memory::{Fault, Memory};
-#[doc(hidden)]
 pub use self::retry::LARGE_BYTES;
 use self::retry::{Failure, Speed};
 pub use self::seal::DataKey;
@@ -193,7 +192,6 @@ impl Bucket {
     ///
     /// The contents of each conditional write must be unique, because they show whether it has landed.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_retries(&self, bytes: usize) -> Self {
         Self { repeats_for: Some(bytes), ..self.with_causes() }
     }
@@ -207,13 +205,11 @@ impl Bucket {
 
     /// Returns the time to leave between two writes of one object. It is zero unless the store has
     /// lately asked for a pause.
-    #[doc(hidden)]
     pub fn rewrite_pause(&self) -> Duration {
         self.shared.upstream.lock().rewrite_pause()
     }
 
     /// Returns the room that is left, if the store tells it in time.
-    #[doc(hidden)]
     pub async fn free_bytes(&self) -> Option<u64> {
         tokio::time::timeout(self.timeout, self.backend.free_bytes()).await.ok()?.ok()?
     }

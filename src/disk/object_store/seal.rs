@@ -27,7 +27,6 @@ impl DataKey {
     /// The bytes that sealing adds to an object.
     pub const OVERHEAD: usize = HEADER_BYTES + 16;
     /// The bytes of a wrap for each secret. Such a part never begins with 0.
-    #[doc(hidden)]
     pub const WRAP_PART_BYTES: usize = KEY_BYTES + Self::OVERHEAD;
 
     /// Creates a key.
@@ -48,7 +47,6 @@ impl DataKey {
 
     /// Returns `true` if `bytes` has the layout of a sealed object, under whichever key: the format
     /// byte, a salt that looks random, and room for a tag. Real ones fail less than once in 2^48.
-    #[doc(hidden)]
     pub fn has_seal(bytes: &[u8]) -> bool {
         let Some([FORMAT, salt @ ..]) = bytes.get(..HEADER_BYTES) else { return false };
         let is_first = |at: &usize| !salt[..*at].contains(&salt[*at]);

@@ -19,7 +19,6 @@ pub struct Facts {
     /// The node's quorate version.
     pub version: String,
     /// An optional application-defined label. For the Raft role, see `Node::status`.
-    #[doc(hidden)]
     pub role: String,
     /// The node's lifecycle state.
     pub state: State,

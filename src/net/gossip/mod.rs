@@ -44,17 +44,14 @@ use tokio::task::JoinSet;
 
 pub use self::config::Config;
 pub use self::error::Error;
-#[doc(hidden)]
 pub use self::facts::SEEDLESS;
 pub use self::facts::{Facts, Member, State, UnknownState, View};
 pub use self::link::Wire;
 use self::link::{GossipTransport, Inbox};
 use self::recent::Recent;
 use self::rounds::{PartnerSelector, Signals};
-#[doc(hidden)]
 pub use self::seeds::Resolver;
 use self::seeds::Seeds;
-#[doc(hidden)]
 pub use self::seeds::{LookupError, resolve, resolve_all};
 use self::view::Roster;
 
@@ -160,7 +157,6 @@ impl Membership {
 
     /// Like [`Membership::start`], but does not gossip until [`Membership::set_active`].
     #[expect(clippy::unused_async, reason = "it stands in for `start`")]
-    #[doc(hidden)]
     pub async fn start_inactive(
         config: Config,
         local: Own,
@@ -195,7 +191,6 @@ impl Membership {
     }
 
     /// Reports the panics of tasks that start from now on to `owner`.
-    #[doc(hidden)]
     pub fn owned_by(mut self, owner: &task::Owner) -> Self {
         self.owner = owner.clone();
         self
@@ -203,7 +198,6 @@ impl Membership {
 
     /// Switches gossip on or off. An inactive node has no timers, neither sends nor reads messages,
     /// and sees only itself.
-    #[doc(hidden)]
     pub async fn set_active(&self, is_active: bool) {
         if !is_active {
             self.deactivate().await;
@@ -315,14 +309,12 @@ impl Membership {
     }
 
     /// Sets the peers with links in both directions. They count as alive without heartbeats.
-    #[doc(hidden)]
     pub fn set_linked(&self, linked: &BTreeSet<NodeId>) {
         self.signals.linked.lock().clone_from(linked);
         self.signals.changed.notify_one();
     }
 
     /// Removes a member that has switched its gossip off from the view. It may come back.
-    #[doc(hidden)]
     pub fn withdraw(&self, member: &Member) {
         self.senders.lock().remove(member.facts.address);
         let mut linked = self.signals.linked.lock();
@@ -332,26 +324,22 @@ impl Membership {
     }
 
     /// Sets the addresses of the light nodes. A dead member at one of them is not dialled.
-    #[doc(hidden)]
     pub fn set_light(&self, addresses: OrdSet<SocketAddr>) {
         self.signals.filter.lock().light = addresses;
     }
 
     /// Returns the advertised addresses that gossip has come from lately, even while inactive.
-    #[doc(hidden)]
     pub fn recent_senders(&self) -> OrdSet<SocketAddr> {
         self.senders.lock().addresses()
     }
 
     /// Multiplies the interval of the extra gossip rounds during changes (`rounds.rs`) and the
     /// heartbeat timeout by `factor`.
-    #[doc(hidden)]
     pub fn set_slowdown(&self, factor: u32) {
         self.signals.slowdown.store(factor, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Gossips once with whichever node is at `address`.
-    #[doc(hidden)]
     pub fn contact(&self, address: SocketAddr) {
         let running = self.running.lock();
         let Some(running) = &*running else { return self.deferred.lock().insert(address) };
@@ -361,7 +349,6 @@ impl Membership {
     }
 
     /// Sets a built-in fact, skipping the size checks.
-    #[doc(hidden)]
     pub async fn put(&self, key: &str, value: &str) {
         let mut local = self.local.lock().await;
         let engine = self.engine();
@@ -380,7 +367,6 @@ impl Membership {
     }
 
     /// Removes a fact that [`Self::put`] has set.
-    #[doc(hidden)]
     pub async fn remove(&self, key: &str) {
         let mut local = self.local.lock().await;
         let Some(index) = local.pairs.iter().position(|(other, _)| other == key) else { return };
@@ -407,7 +393,6 @@ impl Membership {
     ///
     /// # Errors
     /// See [`Membership::set_fact`].
-    #[doc(hidden)]
     pub async fn set_role(&self, role: &str) -> Result<(), Error> {
         self.set_fact(facts::ROLE, role).await
     }

@@ -35,7 +35,6 @@ impl Resolver {
 
     /// Creates a resolver whose `lookup` returns `None` if the name server does not answer.
     /// `refuses` stands for the ICMP message of a machine on which the port is closed.
-    #[doc(hidden)]
     pub fn with_faults(
         lookup: impl Fn(&str) -> Option<Vec<SocketAddr>> + Send + Sync + 'static,
         refuses: impl Fn(SocketAddr) -> bool + Send + Sync + 'static,
@@ -44,7 +43,6 @@ impl Resolver {
     }
 
     /// Returns whether `address` refuses packets, or `None` if the simulation does not tell.
-    #[doc(hidden)]
     pub fn refuses(&self, address: SocketAddr) -> Option<bool> {
         self.refuses.as_ref().map(|refuses| refuses(address))
     }
@@ -52,7 +50,6 @@ impl Resolver {
 
 /// Why a seed has no address.
 #[derive(Clone, Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum LookupError {
     /// The name server has answered that the name does not exist, or has no address.
     #[error("{0}")]
@@ -104,7 +101,6 @@ async fn lookup_host(seed: &str) -> Result<Vec<SocketAddr>, LookupError> {
 }
 
 /// Resolves a seed to at least one address.
-#[doc(hidden)]
 pub async fn resolve(
     seed: &str,
     resolver: Option<&Resolver>,

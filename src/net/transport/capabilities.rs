@@ -9,7 +9,6 @@ const FIRST_LEVEL: u16 = 2;
 
 /// The versions and settings that a node announces on each link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Capabilities {
     pub release: String,
     /// The highest feature level that the node supports.

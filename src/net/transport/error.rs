@@ -109,14 +109,12 @@ impl Error {
 /// The error of a dial, with what the dialler can learn from it about the address.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{error}")]
-#[doc(hidden)]
 pub struct DialError {
     pub error: Error,
     pub kind: DialErrorKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum DialErrorKind {
     /// A node is there, but has too many handshakes under way.
     Busy,

@@ -43,7 +43,6 @@ pub(super) struct Link {
 }
 
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct LinkInfo {
     pub remote: Remote,
     pub capabilities: Capabilities,
@@ -53,7 +52,6 @@ pub struct LinkInfo {
 }
 
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct RoundTrips {
     pub shortest: Duration,
     pub smoothed: Duration,

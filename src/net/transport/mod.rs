@@ -42,12 +42,10 @@ mod dial;
 mod endpoint;
 mod error;
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod fixtures;
 mod frame;
 mod health;
 mod hello;
-#[doc(hidden)]
 pub mod http_client;
 mod link_faults;
 mod links;
@@ -59,11 +57,8 @@ mod monitor;
 mod notice;
 mod pace;
 mod peer;
-#[doc(hidden)]
 pub mod port_tls;
-#[doc(hidden)]
 pub mod provider;
-#[doc(hidden)]
 pub mod relay;
 mod renewal;
 mod runtime;
@@ -76,7 +71,6 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tls;
-#[doc(hidden)]
 pub mod tls_client;
 mod tls_pins;
 mod verify;
@@ -97,18 +91,15 @@ use quorate_base::time::{Clock, Timestamp};
 use tokio::sync::{mpsc, watch};
 
 pub use self::calls::serve_calls;
-#[doc(hidden)]
 pub use self::capabilities::Capabilities;
 pub use self::config::{Config, FrameMax};
 pub use self::credentials::{Credentials, Secret};
 pub use self::datagrams::{DATAGRAM_MAX, Datagram, DatagramReport, Datagrams};
 pub use self::endpoint::Socket;
 pub use self::error::Error;
-#[doc(hidden)]
 pub use self::error::{DialError, DialErrorKind};
 pub use self::frame::{FrameReceiver, FrameSender};
 pub use self::link_faults::Link;
-#[doc(hidden)]
 pub use self::links::{LinkInfo, RoundTrips};
 use self::load::Load;
 pub use self::memory::{MemoryNetwork, Trace};
@@ -279,13 +270,11 @@ impl Transport {
     }
 
     /// Returns the owner of the node's tasks. It is kept here because the transport starts first.
-    #[doc(hidden)]
     pub fn task_owner(&self) -> &task::Owner {
         &self.0.0.owner
     }
 
     /// Prepares a task whose panic fails the node.
-    #[doc(hidden)]
     pub fn task(&self, name: &'static str) -> task::Task {
         self.task_owner().task(name)
     }
@@ -309,7 +298,6 @@ impl Transport {
     }
 
     /// Updates this node's capabilities, except for its store.
-    #[doc(hidden)]
     pub fn set_capabilities(&self, caps: Capabilities) {
         self.edit_capabilities(&|own| {
             *own = Capabilities { store: own.store.take(), ..caps.clone() }
@@ -317,7 +305,6 @@ impl Transport {
     }
 
     /// Sets the address of this node's store. It has no links with nodes that name another.
-    #[doc(hidden)]
     pub fn set_store(&self, store: Option<String>) {
         if self.0.0.capabilities.borrow().store != store {
             self.edit_capabilities(&|own| own.store.clone_from(&store));
@@ -340,19 +327,16 @@ impl Transport {
 
     /// Enters or leaves the mesh, the lasting links between replicas. The links of a node outside
     /// it are not probed while idle, and close when unused. A transport starts in the mesh.
-    #[doc(hidden)]
     pub fn set_in_mesh(&self, value: bool) {
         self.0.0.in_mesh.send_if_modified(|it| std::mem::replace(it, value) != value);
     }
 
     /// Returns `true` if a connection with `node` is up, but outside the mesh.
-    #[doc(hidden)]
     pub fn is_outside_mesh(&self, node: NodeId) -> bool {
         self.0.0.liveness.is_on_demand(node)
     }
 
     /// Returns the reason why a recent dial was refused, if any.
-    #[doc(hidden)]
     pub fn refusal(&self) -> Option<String> {
         self.0.0.warnings.refusal()
     }
@@ -397,7 +381,6 @@ impl Transport {
     }
 
     /// Dials whichever node is at `address`, or reuses its link. Returns `None` if it is this node.
-    #[doc(hidden)]
     pub async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, DialError> {
         if address == self.advertised() || self.0.0.second_port.address() == Some(address) {
             return Ok(None);
@@ -410,20 +393,17 @@ impl Transport {
     }
 
     /// Returns the nodes that have dialled this node, each with its observed source address.
-    #[doc(hidden)]
     pub fn callers(&self) -> Vec<(Remote, SocketAddr)> {
         self.0.0.inbound.callers(|_| true)
     }
 
     /// Returns the callers that advertise one of `addresses`, each with its source address.
-    #[doc(hidden)]
     pub fn callers_among(&self, addresses: &OrdSet<SocketAddr>) -> Vec<(Remote, SocketAddr)> {
         self.0.0.inbound.callers(|remote| addresses.contains(&remote.address))
     }
 
     /// Returns the minimum and the smoothed round-trip time to each linked node. A node in the
     /// mesh omits the nodes outside it.
-    #[doc(hidden)]
     pub fn round_trips(&self) -> Vec<(NodeId, RoundTrips)> {
         let rtts = |link: &Arc<links::Link>| {
             let shortest = link.connection.min_rtt();
@@ -437,19 +417,16 @@ impl Transport {
     }
 
     /// Returns how overloaded this process is.
-    #[doc(hidden)]
     pub fn load(&self) -> Load {
         self.0.0.load()
     }
 
     /// Returns the minimum round-trip time to `peer`, if a link is up.
-    #[doc(hidden)]
     pub fn min_rtt(&self, peer: &Peer) -> Option<Duration> {
         self.0.0.links.get(peer).map(|link| link.connection.min_rtt())
     }
 
     /// Watches the mesh nodes connected in both directions.
-    #[doc(hidden)]
     pub fn linked(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.0.liveness.linked()
     }

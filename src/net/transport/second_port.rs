@@ -36,7 +36,6 @@ impl SecondPort {
 
 impl Transport {
     /// Also accepts connections on the socket in `parts`, which peers reach at `address`.
-    #[doc(hidden)]
     pub fn listen_also(
         &self,
         credentials: &Credentials,

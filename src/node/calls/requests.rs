@@ -84,8 +84,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// The requests may still take effect.
-    #[doc(hidden)]
-    pub async fn execute_by(
+    pub(crate) async fn execute_by(
         &self,
         mut requests: Vec<Request>,
         deadline: Instant,
@@ -158,8 +157,10 @@ impl Node {
     ///
     /// # Cancel safety
     /// The requests may still take effect.
-    #[doc(hidden)]
-    pub async fn execute_as_bound(&self, requests: Vec<Request>) -> Vec<Result<Reply, Error>> {
+    pub(crate) async fn execute_as_bound(
+        &self,
+        requests: Vec<Request>,
+    ) -> Vec<Result<Reply, Error>> {
         self.execute_for(None, requests).await
     }
 
@@ -294,8 +295,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// See [`Node::wait`].
-    #[doc(hidden)]
-    pub async fn wait_unconfirmed(
+    pub(crate) async fn wait_unconfirmed(
         &self,
         operation: Operation,
         interrupt: impl Future<Output = Interrupt> + Send,
@@ -412,8 +412,7 @@ impl Node {
 
     /// Returns the `[[bind]]` patterns.
     #[must_use]
-    #[doc(hidden)]
-    pub fn patterns(&self) -> &Patterns {
+    pub(crate) fn patterns(&self) -> &Patterns {
         &self.0.patterns
     }
 

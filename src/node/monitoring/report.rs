@@ -306,8 +306,7 @@ impl Node {
 
     /// Counts the bound parts of a key (itself, fields or members) by owner name.
     #[must_use]
-    #[doc(hidden)]
-    pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
+    pub(crate) fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
         owners::of_key(self.consensus(), database, key)
     }
 

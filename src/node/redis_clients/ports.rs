@@ -143,16 +143,14 @@ impl Node {
     }
 
     /// Announces the address of this node's Redis port, or withdraws it with `None`.
-    #[doc(hidden)]
-    pub async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
+    pub(crate) async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
         self.0.redis_endpoints.advertise(address).await;
     }
 
     /// Returns the Redis ports of all serving nodes, oldest first, without waiting. The list is
     /// empty if gossip shows no live majority of voters, since no node can serve then.
     #[must_use]
-    #[doc(hidden)]
-    pub fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
+    pub(crate) fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
         self.0.redis_endpoints.serving()
     }
 
@@ -161,8 +159,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
+    pub(crate) async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
         self.0.redis_endpoints.all_serving(self).await
     }
 
@@ -170,8 +167,10 @@ impl Node {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+    pub(crate) async fn redis_endpoints_other_than(
+        &self,
+        known: &[RedisEndpoint],
+    ) -> Vec<RedisEndpoint> {
         self.0.redis_endpoints.other_than(known).await
     }
 }

@@ -124,8 +124,7 @@ pub(super) async fn start(
 ///
 /// # Errors
 /// Fails if the configuration or the folder is unusable, or the node cannot start.
-#[doc(hidden)]
-pub fn assemble_in_fleet<'a>(
+pub(crate) fn assemble_in_fleet<'a>(
     folder: &'a Path,
     url: &'a Url,
     config: Config,

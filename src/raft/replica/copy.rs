@@ -36,7 +36,6 @@ pub enum CopyMode {
 
 impl CopyMode {
     /// Returns the size up to which all nodes of a fleet have a copy.
-    #[doc(hidden)]
     pub const fn small_fleet(self) -> usize {
         if let Self::Count(count) = self { count } else { SMALL_FLEET }
     }

@@ -16,11 +16,8 @@ use super::snapshots::Snapshots;
 /// A node's id, log and snapshots, in memory or on disk.
 #[derive(Debug)]
 pub struct Store {
-    #[doc(hidden)]
     pub node: NodeId,
-    #[doc(hidden)]
     pub log: LogStore,
-    #[doc(hidden)]
     pub snapshots: Snapshots,
 }
 

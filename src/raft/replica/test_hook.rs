@@ -195,7 +195,6 @@ pub trait TestHook: fmt::Debug + Send + Sync {
 }
 
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct TestHookSlot(Arc<OnceLock<Arc<dyn TestHook>>>);
 
 impl TestHookSlot {

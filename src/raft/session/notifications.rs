@@ -95,14 +95,12 @@ pub struct Notifications {
 }
 
 impl Notifications {
-    #[doc(hidden)]
     pub fn flags(&self) -> Flags {
         let chosen = self.cluster_flags().filter(|_| self.wants_messages.load(Ordering::SeqCst));
         chosen.unwrap_or_else(|| Flags::from_bits(self.flags.load(Ordering::Relaxed)))
     }
 
     /// The flags that `CONFIG SET` has chosen for the cluster.
-    #[doc(hidden)]
     pub fn cluster_flags(&self) -> Option<Flags> {
         let bits = self.cluster_flags.load(Ordering::Relaxed).checked_sub(IS_SET_BIT)?;
         u16::try_from(bits).ok().map(Flags::from_bits)
@@ -117,7 +115,6 @@ impl Notifications {
     }
 
     /// Uses this node's own flags until the cluster's flags are set again.
-    #[doc(hidden)]
     pub fn ignore_cluster_flags(&self) {
         self.cluster_flags.store(0, Ordering::Relaxed);
     }
@@ -149,7 +146,6 @@ impl Notifications {
         self.changed.notify_one();
     }
 
-    #[doc(hidden)]
     pub fn enable_messages(&self) {
         self.wants_messages.store(true, Ordering::SeqCst);
     }
@@ -213,7 +209,6 @@ impl Notifications {
     }
 
     /// Waits until all messages queued so far are delivered, or consensus has stopped.
-    #[doc(hidden)]
     pub async fn delivered(&self) {
         let published = self.published.load(Ordering::SeqCst);
         if published > 0 && *self.delivered.borrow() < published {
@@ -224,7 +219,6 @@ impl Notifications {
     }
 
     /// Like [`Notifications::delivered`], and also waits for notifications and loss markers.
-    #[doc(hidden)]
     pub async fn flushed(&self) {
         let queued = {
             let pending = self.pending.lock();
@@ -242,7 +236,6 @@ impl Notifications {
     }
 
     /// Ends [`Notifications::next`].
-    #[doc(hidden)]
     pub fn close(&self) {
         self.pending.lock().is_closed = true;
         self.delivered.send_replace(u64::MAX);
@@ -260,7 +253,6 @@ impl Notifications {
     }
 
     /// Like [`Notifications::next`], with the index of the entry of an [`Announcement::Noted`].
-    #[doc(hidden)]
     pub async fn next_indexed(&self) -> Option<(u64, Announcement)> {
         let NotificationQueue { dequeued, popped, .. } = *self.pending.lock();
         self.flushed.send_replace(popped);

@@ -15,7 +15,6 @@ pub struct Progress {
 }
 
 impl Progress {
-    #[doc(hidden)]
     pub const fn new(applied: watch::Receiver<u64>, written: WriteIndex) -> Self {
         Self { applied, written }
     }

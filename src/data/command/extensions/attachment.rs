@@ -9,27 +9,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     /// The store's location, which has no credentials.
-    #[doc(hidden)]
     pub address: String,
     /// The formation that began with the last acquisition of the store's head.
-    #[doc(hidden)]
     pub tenure: FormationId,
     /// The random number for which permits are granted. A new one voids all of them.
-    #[doc(hidden)]
     pub permit_id: u64,
     /// The number of acquisitions that may have lost writes. Each moves the epochs of claims ahead.
-    #[doc(hidden)]
     #[serde(rename = "takes")]
     pub acquisitions: u64,
     /// Includes every ticket with which the head can still be taken.
-    #[doc(hidden)]
     #[serde(rename = "roll")]
     pub ticket_list: Vec<Ticket>,
 }
 
 /// A process's right to take the store's head while other nodes are silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Ticket {
     pub node: NodeId,
     /// A random number, because a node with a data folder keeps its id but forgets its outage

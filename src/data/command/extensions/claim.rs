@@ -79,7 +79,6 @@ pub enum ClaimCommand {
 
 impl ClaimCommand {
     /// Returns `true` if the command leaves the name without an owner.
-    #[doc(hidden)]
     pub const fn ends_claim(&self) -> bool {
         matches!(
             self,

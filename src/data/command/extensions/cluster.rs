@@ -79,19 +79,15 @@ impl ClusterCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agreement {
     /// The feature level from this entry on.
-    #[doc(hidden)]
     pub level: Level,
     /// The last configuration that all members had.
-    #[doc(hidden)]
     pub configured: Settings,
     /// The minimum capacity over all members.
-    #[doc(hidden)]
     pub capacity: Capacity,
 }
 
 /// The size limits of one node, derived from its local settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Capacity {
     /// The largest value that fits in the node's network frames, in bytes.
     pub value_max: u64,

@@ -38,7 +38,6 @@ pub(crate) struct Piece {
 impl Delta {
     /// Returns the delta from `base` to `state`, unless it would exceed half of `state`. Cost:
     /// O(bytes).
-    #[doc(hidden)]
     pub fn between(base: &[u8], state: &[u8]) -> Option<Self> {
         if state.len() < STATE_MIN {
             return None;

@@ -54,7 +54,6 @@ pub(crate) enum Criterion {
     Deadline,
 }
 
-#[doc(hidden)]
 impl EvictionPolicy {
     /// All names, in the order of Redis' error.
     pub const ALLOWED: &str = "one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
@@ -97,7 +96,6 @@ impl fmt::Display for EvictionPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Victim {
     pub(crate) database: u8,
-    #[doc(hidden)]
     pub key: Bytes,
     /// The key's revision when it was chosen. A key modified since then is not evicted.
     pub(crate) revision: u64,

@@ -65,7 +65,6 @@ pub enum SessionChange {
     SetStore(Option<Attachment>),
 }
 
-#[doc(hidden)]
 impl Action {
     pub fn open_light(nonce: u64, node: NodeId, placement: Placement, role: SessionRole) -> Self {
         Self::change_session(SessionChange::Open { nonce, node, placement, role })

@@ -141,7 +141,6 @@ impl Setting {
     }
 }
 
-#[doc(hidden)]
 pub fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

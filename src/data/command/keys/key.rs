@@ -225,7 +225,6 @@ const RESTORE_LIMITS: rdb::Limits =
 
 /// For a `RESTORE` that failed to parse, returns the key if `BUSYKEY` could take precedence. Redis
 /// checks whether the key exists after the options, but before the TTL and the payload.
-#[doc(hidden)]
 pub fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     let [name, key, _, _, options @ ..] = words else { return None };
     let is_restore = name.eq_ignore_ascii_case(b"restore");
@@ -234,7 +233,6 @@ pub fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
     keeps_key.then(|| key.clone())
 }
 
-#[doc(hidden)]
 pub const fn busy_key() -> Error {
     Error::text("BUSYKEY Target key name already exists.")
 }

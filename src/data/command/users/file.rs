@@ -17,9 +17,7 @@ use crate::command::Error;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsersFile {
     /// A hash of `users`, equal for equivalent files.
-    #[doc(hidden)]
     pub digest: u64,
-    #[doc(hidden)]
     pub users: OrdMap<Bytes, User>,
 }
 

@@ -30,7 +30,6 @@ pub use self::categories::Category;
 pub use self::check::Denial;
 pub use self::file::UsersFile;
 pub use self::rules::{PasswordHash, Rules};
-#[doc(hidden)]
 pub use self::rules::{check_name, printable};
 pub use self::user::{Selector, User};
 use super::{ClusterCommand, Command, Error, Operation, Reply, Request};
@@ -88,7 +87,6 @@ pub struct Caller {
     pub(crate) version: u64,
 }
 
-#[doc(hidden)]
 impl Caller {
     pub fn new(name: &Bytes, user: &User) -> Self {
         Self { name: (**name != *b"default").then(|| name.clone()), version: user.version }
@@ -113,12 +111,10 @@ impl Caller {
 const OUTDATED: &str = "TRYAGAIN the user has changed meanwhile; the command had no effect";
 
 /// Returns the reply to a request that was authorized for an earlier version of its user.
-#[doc(hidden)]
 pub fn outdated() -> Reply {
     Error::text(OUTDATED).into()
 }
 
-#[doc(hidden)]
 pub fn is_outdated(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(Error::Text(text)) if text == OUTDATED)
 }

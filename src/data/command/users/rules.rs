@@ -245,7 +245,6 @@ fn has_space(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }
 
-#[doc(hidden)]
 pub fn check_name(name: &[u8]) -> Result<(), Error> {
     if has_space(name) {
         return Err(Error::text("ERR Usernames can't contain spaces or null characters"));

@@ -18,10 +18,8 @@ pub(super) const USER_BYTES_MAX: usize = 32 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// Distinguishes this user from an earlier one with the same name.
-    #[doc(hidden)]
     pub id: u64,
     /// Changes on every modification.
-    #[doc(hidden)]
     pub version: u64,
     /// Whether the user was defined by a users file.
     pub(crate) is_configured: bool,

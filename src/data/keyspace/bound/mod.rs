@@ -71,7 +71,6 @@ impl Keyspace {
     }
 
     /// Returns the owners of one field or member.
-    #[doc(hidden)]
     pub fn element_owners(&self, database: u8, key: &[u8], element: Bytes) -> Vec<Owner> {
         let stake = self.bound.for_key(database, key).and_then(|it| it.get(&Some(element)));
         stake.map(|stake| stake.owners().collect()).unwrap_or_default()

@@ -21,7 +21,6 @@ pub(crate) enum Chunks<T> {
 }
 
 /// One chunk, for a reader that caches what it derives from the elements.
-#[doc(hidden)]
 pub struct Part<'a, T> {
     pub elements: &'a Chunk<T>,
     shared: Option<&'a Arc<Chunk<T>>>,
@@ -34,7 +33,6 @@ pub struct Part<'a, T> {
 #[derive(Debug, Default)]
 pub struct PartVersion<T>(Weak<Chunk<T>>);
 
-#[doc(hidden)]
 impl<T> Part<'_, T> {
     pub fn version(&self) -> PartVersion<T> {
         PartVersion(self.shared.map(Arc::downgrade).unwrap_or_default())

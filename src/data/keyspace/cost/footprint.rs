@@ -112,7 +112,6 @@ impl Record {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct KeySize {
     pub database: u8,
     pub key: Bytes,
@@ -156,7 +155,6 @@ impl Keyspace {
     }
 
     /// Returns a snapshot of all keys. Cost: O(shards).
-    #[doc(hidden)]
     pub fn all_keys(&self) -> AllKeys {
         AllKeys(self.databases.iter().map(Database::without_deadlines).collect())
     }

@@ -165,7 +165,6 @@ impl Keyspace {
     }
 
     /// Takes the keys that were read at this node since the last call.
-    #[doc(hidden)]
     pub fn take_unreported(&self) -> Vec<UsedKey> {
         let Some(stats) = &self.eviction.accesses else { return Vec::new() };
         let mut table = stats.table.lock();

@@ -83,7 +83,6 @@ impl Eviction {
     }
 }
 
-#[doc(hidden)]
 impl Keyspace {
     pub fn eviction_policy(&self) -> EvictionPolicy {
         let shared = self.shared.as_ref().filter(|_| self.level >= Level::V0_3);

@@ -50,7 +50,6 @@ fn by_deadline(db: &Database) -> [impl Iterator<Item = (&Text, &Record)>; 2] {
     kinds.map(move |kind| kind.filter_map(move |(_, key)| Some((key, db.get(key)?))))
 }
 
-#[doc(hidden)]
 impl Keyspace {
     pub(super) fn evictable(&self) -> impl Iterator<Item = Candidate<'_>> {
         let is_volatile = self.eviction_policy().is_volatile();

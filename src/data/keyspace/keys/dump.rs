@@ -218,7 +218,6 @@ impl Snapshot {
     }
 
     /// Like [`Self::redis_file`], but with only the functions.
-    #[doc(hidden)]
     pub fn libraries_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
         wrap_in_file(self.library_pieces())
     }
@@ -232,7 +231,6 @@ impl Snapshot {
     }
 
     /// Like [`Self::redis_file`], but with only the keys that `include(database, key)` accepts.
-    #[doc(hidden)]
     pub fn redis_file_of<'a>(
         &'a self,
         include: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),

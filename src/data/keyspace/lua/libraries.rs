@@ -41,7 +41,6 @@ struct StoredLibrary {
     mentions_pubsub: bool,
 }
 
-#[doc(hidden)]
 impl Libraries {
     /// Returns all libraries, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Library> {
@@ -160,7 +159,6 @@ impl Keyspace {
     }
 
     /// Adds a library from an RDB file before the log starts. Raises the feature level to 3.
-    #[doc(hidden)]
     pub fn load_library(&mut self, library: Library) -> Result<(), Error> {
         self.level = self.level.max(Level::V0_3);
         self.install(&[library], Policy::Append)

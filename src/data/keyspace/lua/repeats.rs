@@ -53,7 +53,6 @@ impl RecentChanges {
 impl Keyspace {
     /// Turns `reply` into a success if `command` failed only because the same change was just made
     /// through another node. Each change succeeds at most once per node.
-    #[doc(hidden)]
     pub fn acknowledge_function(&self, node: NodeId, command: &FunctionCommand, reply: &mut Reply) {
         // Any other code is a refusal, as for a lack of memory or permission.
         if matches!(reply, Reply::Error(error) if !error.to_string().starts_with("ERR ")) {

@@ -141,7 +141,6 @@ impl ScriptPubSub {
 
 impl Keyspace {
     /// Returns `true` if a script might call `PUBSUB`, which is assumed for unknown scripts.
-    #[doc(hidden)]
     pub fn may_ask_pubsub(&self, run: &Run) -> bool {
         let is_in_text = match run.function() {
             Some(name) => self.libraries.mentions_pubsub(name),

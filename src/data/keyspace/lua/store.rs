@@ -88,7 +88,6 @@ impl ScriptStore {
 
 impl Keyspace {
     /// Returns the source of every stored script and library.
-    #[doc(hidden)]
     pub fn stored_code(&self) -> Vec<Bytes> {
         self.scripts.bodies().chain(self.libraries.iter().map(|it| &it.code)).cloned().collect()
     }

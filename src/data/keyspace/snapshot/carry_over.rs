@@ -28,7 +28,6 @@ const DISPLAY_NAME_MAX: usize = 64;
 
 /// How an item gets into the winning cluster.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Carry {
     Request(Request),
     /// Take the name and release it with `state`. Without a state, finish it.
@@ -69,7 +68,6 @@ impl Users {
     }
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Returns how many bytes a merge may add without causing an eviction.
     pub fn space_for_merge(&self) -> u64 {

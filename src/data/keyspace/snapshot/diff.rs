@@ -15,7 +15,6 @@ use crate::keyspace::records::value::{Record, Value};
 
 /// A key that was written or removed.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Change {
     pub database: u8,
     pub key: Bytes,
@@ -25,7 +24,6 @@ pub struct Change {
     pub deadline: Option<u64>,
 }
 
-#[doc(hidden)]
 impl Snapshot {
     /// Returns the keys changed since `before`, or all keys if it is `None`. Walks each modified
     /// shard and encodes each changed value in full.

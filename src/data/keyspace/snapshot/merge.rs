@@ -72,7 +72,6 @@ struct Comparison<'a> {
 impl Keyspace {
     /// Returns the changes in `scope` that `winner` lacks. Cost: O(items), plus encoding each
     /// changed key that exists on both sides.
-    #[doc(hidden)]
     pub fn difference(&self, winner: &Self, scope: Scope) -> Difference {
         let fork = scope.fork;
         let since = scope.fork.max(scope.merged);

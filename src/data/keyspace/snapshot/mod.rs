@@ -24,7 +24,6 @@
 
 mod carry_over;
 pub(super) mod diff;
-#[doc(hidden)]
 pub mod merge;
 pub(super) mod restore;
 
@@ -260,7 +259,6 @@ pub struct Snapshot {
     waits: Waits,
     unconfirmed: UnconfirmedByWait,
     pub(super) scripts: ScriptStore,
-    #[doc(hidden)]
     pub libraries: Libraries,
     messages: MessageCount,
     claims: Arc<Claims>,
@@ -333,7 +331,6 @@ impl Snapshot {
     }
 
     /// Removes the state of the Redis bridge, for a cluster that does not follow Redis.
-    #[doc(hidden)]
     pub fn without_bridge(self) -> Self {
         Self { bridge: None, ..self }
     }
