@@ -12,7 +12,7 @@ use quorate_data::command::{Command, Operation, PublishCommand, Reply, Request};
 use quorate_net::pubsub::Kind;
 use tokio::time::{sleep, timeout};
 
-use super::{Effect, Error, ErrorKind, Result};
+use super::{Error, ErrorKind, Result};
 use crate::node::{self, Consistency, Interrupt, Node};
 
 /// One command or transaction that is ready to be sent.
@@ -48,7 +48,7 @@ impl Job {
             Request::One(operation) if operation.command.is_blocking() => {
                 wait(node, operation).await
             }
-            Request::One(operation) if let Some(message) = message_of(&operation) => {
+            Request::One(ref operation) if let Some(message) = message_of(operation) => {
                 publish(node, message).map(|()| (Reply::Ok, None))
             }
             request @ (Request::One(_) | Request::Transaction { .. }) => {

@@ -209,7 +209,7 @@ impl<'a> Machines<'a> {
         };
         let folder = self.testbed.folder(folder);
         command.env(variables::TEST_FLEET, url(places)).env(variables::TEST_FOLDER, &folder);
-        // Release 0.5.0 reads only these two, and takes one pair of addresses.
+        // A game may read these two itself, as it does in production.
         command.env(Url::VARIABLE, url(&places[..1])).env(FOLDER_VARIABLE, &folder);
     }
 

@@ -8,7 +8,7 @@
 //! with the highest epoch may continue; a rank never changes.
 //!
 //! Survivors that cannot prove that the other nodes have stopped start a *branch*, because those
-//! nodes may continue too. Release 0.2.0 treats the fields below as opaque random numbers.
+//! nodes may continue too. In the data of release 0.2.0, the fields below are random numbers.
 //!
 //! ```text
 //! lineage            12 bits set | 36 bits: founding time, in 1/8 s | 16 random bits

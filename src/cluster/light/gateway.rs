@@ -19,7 +19,6 @@ use quorate_base::codec;
 use quorate_base::ids::{FormationId, NodeId};
 use quorate_base::ordered::OrdMap;
 use quorate_base::time::{beat, timeouts};
-use quorate_data::command::Level;
 use quorate_net::transport::{Error, FrameSender, Inbound};
 use quorate_raft::replica::engine::Phase;
 use quorate_raft::replica::feed_wire::{

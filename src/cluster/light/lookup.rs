@@ -35,7 +35,6 @@ use std::time::Duration;
 
 use quorate_base::ids::{FormationId, NodeId, Placement};
 use quorate_base::time::timeouts;
-use quorate_data::command::Level;
 use quorate_disk::locks::Evidence;
 use quorate_raft::replica::copy::CopyMode;
 use quorate_raft::replica::history::History;

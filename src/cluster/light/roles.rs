@@ -38,7 +38,6 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate_base::time::{beat, timeouts};
-use quorate_data::command::Level;
 use quorate_data::command::entry::SessionRole;
 use quorate_raft::replica::budget::Demand;
 use quorate_raft::replica::peers::REGION_RTT_MAX;

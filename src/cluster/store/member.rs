@@ -27,7 +27,6 @@
 use std::time::Duration;
 
 use quorate_base::time::{beat, timeouts};
-use quorate_data::command::Level;
 use quorate_raft::replica::wire::{
     Answer, Call, PermitReply, PermitRequest, StoreFailure, StoreState,
 };

@@ -13,7 +13,6 @@ use futures_util::stream::FuturesUnordered;
 use quorate_base::ordered::{ColdSort, OrdSet};
 use quorate_base::time::{beat, timeouts};
 use quorate_cluster::{Advice, Directions};
-use quorate_data::command::Level;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::seeds::{self, Contact, DialOutcome, Origin, SeedTable};

@@ -24,7 +24,7 @@ use quorate_base::ordered::OrdSet;
 use quorate_base::task;
 use quorate_base::time::timeouts;
 use quorate_cluster::{DivergedState, Error};
-use quorate_data::command::{Level, Reply, Request};
+use quorate_data::command::{Reply, Request};
 use quorate_data::keyspace::Keyspace;
 use quorate_data::keyspace::merge::{Carry, Difference, Item, Scope};
 use quorate_net::gossip::Member;

@@ -15,7 +15,6 @@ use quorate_base::ids::NodeId;
 use quorate_base::ordered::{OrdMap, OrdSet};
 use quorate_base::time::{beat, timeouts};
 use quorate_cluster::Directions;
-use quorate_data::command::Level;
 use quorate_net::gossip::{LookupError, View};
 use quorate_net::transport::{DialError, DialErrorKind, Error, LinkInfo, Peer};
 use tokio::time::Instant;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_base::ids::SessionId;
 use quorate_cluster::{Consensus, Filter, Target};
-use quorate_data::command::{self, HashCommand, Level, Operation, Reply, Request};
+use quorate_data::command::{self, HashCommand, Operation, Reply, Request};
 use quorate_data::keyspace::{Hash, TakenWhat};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use tokio::time::Instant;

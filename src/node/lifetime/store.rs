@@ -9,7 +9,6 @@ use std::sync::{Arc, OnceLock};
 use quorate_base::time::{Clock, Timestamp};
 use quorate_base::variables::Variables;
 use quorate_cluster::{Backup, Consensus, LocalSettings, Remote, ServiceKind, StoreAccess};
-use quorate_data::command::Level;
 use quorate_data::keyspace::Limits;
 use quorate_disk::object_store;
 use quorate_net::transport::Credentials;

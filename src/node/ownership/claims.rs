@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_base::ids::NodeId;
 use quorate_data::command::claim::Delta;
 use quorate_data::command::settings::{Setting, Settings};
-use quorate_data::command::{self, ClaimCommand, Command, Level, Reply};
+use quorate_data::command::{self, ClaimCommand, Command, Reply};
 use quorate_data::keyspace::merge::MARKER_PREFIX;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use quorate_base::ids::{NodeId, Placement, SessionId};
 use quorate_base::ordered::OrdMap;
 use quorate_cluster::{Consensus, SessionPeers};
-use quorate_data::command::Level;
 use quorate_net::gossip::{Member, Membership, State};
 use tokio::sync::watch;
 

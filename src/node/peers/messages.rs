@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_base::ids::NodeId;
 use quorate_cluster::{Consensus, Notifications, Progress};
-use quorate_data::command::Level;
 use quorate_data::keyspace::Flags;
 use quorate_net::pubsub::{
     Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber,

@@ -16,7 +16,7 @@ use quorate_base::ordered::OrdSet;
 use quorate_cluster::Consensus;
 use quorate_data::command::script::{Run, ScriptName};
 use quorate_data::command::subscribers::{BYTES_MAX, Question, SubscribersCommand, is_mentioned};
-use quorate_data::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
+use quorate_data::command::{self, Command, Operation, Reply, Request, ScriptCommand};
 use quorate_net::pubsub::{Kind, PubSub};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};

@@ -133,10 +133,10 @@ pub(crate) fn assemble_in_fleet<'a>(
     assemble_with_store(folder, url, config, parts, None)
 }
 
-/// Like [`assemble_in_fleet`], and `bucket` stands for any store that the URL or the state names.
+/// Like `assemble_in_fleet`, and `bucket` stands for any store that the URL or the state names.
 ///
 /// # Errors
-/// See [`assemble_in_fleet`].
+/// See `assemble_in_fleet`.
 #[doc(hidden)]
 pub fn assemble_with_store<'a>(
     folder: &'a Path,

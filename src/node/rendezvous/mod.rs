@@ -65,8 +65,9 @@ pub use self::doctor::{Finding, Verdict, examine};
 #[cfg(feature = "admin")]
 pub(crate) use self::doctor::{OWN_ADDRESS, examine_with, guest_transport};
 pub use self::error::Error;
+pub(crate) use self::fleet::assemble_in_fleet;
 #[doc(hidden)]
-pub use self::fleet::{assemble_in_fleet, assemble_with_store};
+pub use self::fleet::assemble_with_store;
 #[doc(hidden)]
 pub use self::project::Project;
 pub(crate) use self::root::Root;

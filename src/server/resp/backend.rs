@@ -11,7 +11,7 @@ use quorate_cluster::{Client, CopyGuard, Tracker, Trackers};
 use quorate_data::command::eviction::EvictionPolicy;
 use quorate_data::command::function::FunctionCommand;
 use quorate_data::command::settings::Setting;
-use quorate_data::command::{Level, Reply, Request};
+use quorate_data::command::{Reply, Request};
 use quorate_data::keyspace::{Flags, KeyStats, Keyspace, Size, Snapshot, Usage};
 use quorate_net::pubsub::{
     self, Draft, Kind, QueueLimits, RequestError, Subscriber, SubscribersReport,

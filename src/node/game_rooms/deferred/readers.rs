@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use quorate_base::ids::NodeId;
 use quorate_data::command::bound::Exchange;
-use quorate_data::command::{BoundCommand, Level, Operation, Request};
+use quorate_data::command::{BoundCommand, Operation, Request};
 use quorate_data::keyspace::{Keyspace, Notification, What};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_cluster::CopyMode;
 use quorate_data::command::entry::Watched;
-use quorate_data::command::{Level, Operation, Reply, Request};
+use quorate_data::command::{Operation, Reply, Request};
 use quorate_data::keyspace::reserve_group;
 use quorate_net::transport::MemoryNetwork;
 use rand::rngs::StdRng;
