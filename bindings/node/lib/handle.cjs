@@ -194,6 +194,7 @@ class Handle {
     return (this.driverLane ??= this.openLane(this.shared.next(), false));
   }
 
+  /** Makes a call of the driver. `DriverCall::parse` in `src/driver_call.rs` has the names. */
   drive(name, ...words) {
     const queue = this.driverQueue();
     return this.shared.askWithinLimit((call) => queue.driver(call, name, words));

@@ -4,6 +4,9 @@
 // has a link, neither reaches the node. A room's process is known only right after a search has named it. Later, another
 // process may have a room with that id, and the former one may be unable to say so.
 //
+// `presence.cjs` offers each publication to `takePublication`, which takes both the calls and their replies. The called
+// process runs a call in `#serve`. `joins` is the `Seating` of `seating.cjs`.
+//
 // A frame could overtake a published message, or be overtaken by one. The calls of joins need no order with messages. All
 // other calls do, so they are published as usual.
 //

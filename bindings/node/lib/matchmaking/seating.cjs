@@ -16,6 +16,10 @@
 //
 // # The steps
 //
+// The package's ARCHITECTURE.md follows a join through the files. `driver.cjs` calls `joinOf` and `find` for the
+// search. `calls.cjs` calls `stepOf` in the player's process and `serve` in the room's. A game with a movable room
+// takes none of these steps; `joinOf` lists all such cases.
+//
 // Suppose that a player asks process A, and the room is in process B.
 //
 // - For a join, A searches its own copy and calls the room. That is one round trip. The join and its leave need no log
