@@ -19,10 +19,6 @@ impl Consensus {
         self.shared.replica.state.level()
     }
 
-    pub fn watch_level(&self) -> tokio::sync::watch::Receiver<Level> {
-        self.shared.replica.state.level.subscribe()
-    }
-
     /// The shared settings that this node follows.
     #[must_use]
     pub fn settings(&self) -> Settings {

@@ -166,7 +166,6 @@ fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
     serde_json::from_str(json).map_err(Error::NoObject)
 }
 
-/// Joins rows into one JSON array, so that JavaScript parses once. Missing rows become `null`.
 /// Removes the rooms of a process, unless it is a member of the cluster. Returns their number.
 ///
 /// Colyseus asks for this when a process is two seconds late, which a busy one can be. The rooms of
@@ -181,6 +180,7 @@ async fn clean_up(driver: &ClusterDriver, process: &str) -> Result<usize, Error>
     if must_stay { Ok(0) } else { driver.cleanup(process).await }
 }
 
+/// Joins rows into one JSON array, so that JavaScript parses once. Missing rows become `null`.
 fn json_array<'a>(rows: impl Iterator<Item = Option<&'a Row>>) -> Bytes {
     let mut text = BytesMut::from(&b"["[..]);
     for (at, row) in rows.enumerate() {

@@ -64,7 +64,8 @@ async fn answer_light(shared: &Light, call: LightCall) -> Answer {
     if !replica.is_leader() || replica.state.is_light() {
         return Answer::NotLeader { leader: requests.observers.leader() };
     }
-    if replica.state.level() < Level::MINIMUM {
+    if replica.state.level() < Level::V0_4 {
+        // Old data has just been opened. The entries of light nodes have no effect at its level.
         return refused("the feature level has not risen yet");
     }
     match call {

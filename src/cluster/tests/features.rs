@@ -123,6 +123,18 @@ async fn a_new_command_is_refused_while_any_member_is_too_old_and_other_writes_g
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_with_a_lower_cap_holds_even_the_minimum_level_until_it_leaves() {
+    let network = MemoryNetwork::new(1);
+    let new = LocalSettings { level_wait: DAY, ..supporting(Level::NEWEST) };
+    let capped = LocalSettings { allowed: Level::V0_4, ..supporting(Level::MINIMUM) };
+    let mut nodes = fleet(&network, &[capped, new, new, new]).await;
+    let refusal = error(&run(&nodes[1], "PFADD visitors ann").await);
+    assert!(refusal.contains("node-1 has cluster.feature_level_max = 4"), "{refusal}");
+    retire(nodes.remove(0)).await;
+    until("the level", || nodes.iter().all(|it| it.consensus.level() == Level::MINIMUM)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_delay_before_a_level_upgrade_survives_a_leader_change() {
     let network = MemoryNetwork::new(1);
     let new = supporting(Level::NEWEST);

@@ -2,6 +2,7 @@
 //!
 //! The layout mirrors `command`: `command/hashes/hash.rs` defines HSET, and
 //! `keyspace/hashes/hash.rs` applies it.
+//! [`Keyspace::apply`] takes a log entry, and `write.rs` dispatches its commands by type.
 //!
 //! Invariants: the same entries produce byte-identical state on every node, so the code uses only
 //! the entry and the state before it; `apply` never fails.

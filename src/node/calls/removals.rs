@@ -19,8 +19,8 @@ use quorate_data::command::bound::Exchange;
 use quorate_data::command::conditional::{Comparison, ConditionalCommand};
 use quorate_data::command::entry::Binding;
 use quorate_data::command::{
-    BoundCommand, Command, CounterCommand, HashCommand, KeyCommand, Level, Operation, Reply,
-    Request, SetCommand, SortedSetCommand, StringCommand, Watched,
+    BoundCommand, Command, CounterCommand, HashCommand, KeyCommand, Operation, Reply, Request,
+    SetCommand, SortedSetCommand, StringCommand, Watched,
 };
 use quorate_data::keyspace::{Keyspace, Taken, TakenWhat};
 use serde::{Deserialize, Serialize};

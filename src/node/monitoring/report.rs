@@ -203,17 +203,7 @@ impl Node {
             Some(causes.join("; "))
         };
         let stuck = self.consensus().stuck_reason();
-        let level = self.level();
         match self.life().current() {
-            Life::Joining(_) | Life::Syncing(_)
-                if level < Level::MINIMUM && raft.session.is_some() && raft.leader.is_some() =>
-            {
-                let reason = format!(
-                    "the cluster is at feature level {level}, and this release needs {}; if this lasts, remove cluster.feature_level_max from the older nodes, and run QUORATE.UPGRADE on one of them",
-                    Level::MINIMUM
-                );
-                (State::Syncing, stuck.or(Some(reason)))
-            }
             Life::Joining(_) => {
                 (State::Joining, stuck.or_else(|| with_causes("in no cluster yet")))
             }

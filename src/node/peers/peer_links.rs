@@ -11,11 +11,13 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_base::ids::SessionId;
+use quorate_base::time::timeouts;
 use quorate_cluster::SessionPeer;
-use quorate_data::command::Level;
+use quorate_data::command::{ClusterCommand, Command, Level, Operation, Reply, Request};
 use quorate_net::gossip::State;
 use quorate_net::pubsub::Roster;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 
 use crate::node::lifetime::life::LifeEvent;
 use crate::node::{Node, fleet};
@@ -122,8 +124,8 @@ fn roster(node: &Node) -> Roster {
 }
 
 async fn become_ready(node: Node, session: SessionId) {
-    if node.consensus().watch_level().wait_for(|level| *level >= Level::MINIMUM).await.is_err() {
-        return;
+    if let Err(reason) = reach_minimum_level(&node).await {
+        return node.fail(&reason);
     }
     node.pubsub().settled().await;
     attach_all(&node, session).await;
@@ -142,6 +144,25 @@ async fn become_ready(node: Node, session: SessionId) {
     }
     node.0.handles.membership.set_state(State::Ready).await;
     tracing::info!(node = %node.id(), "in sync with the cluster");
+}
+
+/// Has the leader raise the feature level to the minimum, if it is lower. Fails if a member of an
+/// older release forbids that. This node must not stay then, because it could get a vote.
+async fn reach_minimum_level(node: &Node) -> Result<(), String> {
+    while node.level() < Level::MINIMUM && node.life().is_running() {
+        let upgrade = Command::Cluster(ClusterCommand::Upgrade(Level::MINIMUM));
+        let request = Request::One(Operation::new(0, upgrade));
+        match node.consensus().submit(vec![request]).await.as_deref() {
+            Ok([Reply::Error(refusal)]) => {
+                return Err(format!(
+                    "this release needs feature level {}. Remove a lower cluster.feature_level_max from all nodes, and run QUORATE.UPGRADE. The cluster has answered: {refusal}",
+                    Level::MINIMUM
+                ));
+            }
+            Ok(_) | Err(_) => sleep(timeouts::FAST_POLL_INTERVAL).await,
+        }
+    }
+    Ok(())
 }
 
 /// Waits for a peer stream from each replica that may not have linked this node yet. An unreachable

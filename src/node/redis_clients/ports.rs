@@ -147,15 +147,9 @@ impl Node {
         self.0.redis_endpoints.advertise(address).await;
     }
 
-    /// Returns the Redis ports of all serving nodes, oldest first, without waiting. The list is
-    /// empty if gossip shows no live majority of voters, since no node can serve then.
-    #[must_use]
-    pub(crate) fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
-        self.0.redis_endpoints.serving()
-    }
-
-    /// Like [`Node::redis_endpoints`], but first waits up to a second for gossip about every
-    /// replica, and looks up the ports of light nodes.
+    /// Returns the Redis ports of all serving nodes, oldest first. It first waits up to a second for
+    /// gossip about every replica, and looks up the ports of light nodes. The list is empty if
+    /// gossip shows no live majority of voters, since no node can serve then.
     ///
     /// # Cancel safety
     /// This method is cancel safe.

@@ -169,8 +169,8 @@ impl RedisEndpoints {
         fact(self.membership.view().get(&node)?, name).map(str::to_owned)
     }
 
-    /// See [`Node::redis_endpoints`].
-    pub(in crate::node) fn serving(&self) -> Vec<RedisEndpoint> {
+    /// Like [`Self::all_serving`], but without waiting.
+    fn serving(&self) -> Vec<RedisEndpoint> {
         if self.quorum.quorum_error().is_some() {
             return Vec::new();
         }

@@ -2,6 +2,7 @@
 //! members.
 //!
 //! The lowest layer of consensus. Only log entries and snapshots change the state.
+//! `append_stream.rs` sends entries, and `machine.rs` applies them to `state.rs`.
 
 pub(crate) mod acks;
 mod append_stream;

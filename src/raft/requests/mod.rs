@@ -6,9 +6,9 @@
 //! # A write
 //!
 //! 1. A caller, such as the Redis port, parses a command with `command`, and `node` submits it here
-//!    (`submit.rs`).
+//!    (`submit.rs`), through `src/cluster/calls.rs`.
 //! 2. The writer puts the waiting writes into one batch, which carries the node's session and a
-//!    serial number, and sends it to the leader (`writer.rs`).
+//!    serial number, and sends it (`writer.rs`) to the leader's `src/cluster/serve.rs`.
 //! 3. The leader stamps the batch with its time and appends it to the log (`propose.rs`). If the
 //!    batch has Lua scripts, the leader runs them first (`order.rs`).
 //! 4. When a majority has the entry, every replica applies it through `keyspace`. A follower hears

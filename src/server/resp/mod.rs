@@ -7,7 +7,7 @@
 //!
 //! | Topic | Files |
 //! |---|---|
-//! | The way of a request | `server.rs` accepts, `driver.rs` reads and replies, `admit.rs` checks, `batch.rs` groups, `backend.rs` calls the node |
+//! | The way of a request | `server.rs` accepts, `driver.rs` reads and replies, `admit.rs` checks, `batch.rs` groups, `recheck.rs` executes through `slots.rs`, `accounts.rs` calls the node |
 //! | The commands that the port answers itself | `commands` |
 //! | The order of commands from different connections | `ticket_queue.rs`, `pending_writes.rs` |
 //! | Users | `login.rs`, `src/data/command/users` |

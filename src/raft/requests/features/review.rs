@@ -114,11 +114,12 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
         return Outcome::Refused(reason);
     }
     let mut capacity = members.capacity().unwrap_or(shared.replica.local.capacity);
-    if let Some(known) = known.filter(|it| it.in_effect.get(Setting::StateMax) == 0) {
+    if known.map_or(configured, |it| it.in_effect).get(Setting::StateMax) == 0 {
         // With no configured limit, the capacity is the limit. Do not lower it below current usage,
         // or one small member would cause evictions or refused writes everywhere.
         let needed = with_headroom(shared.replica.state.with(|it| it.usage().used));
-        capacity.state_max = capacity.state_max.max(needed.min(known.capacity.state_max));
+        let before = known.map_or(u64::MAX, |it| it.capacity.state_max);
+        capacity.state_max = capacity.state_max.max(needed.min(before));
     }
     let has_changed = known.is_none_or(|it| (it.configured, it.capacity) != (configured, capacity));
     if level > current || has_changed {
