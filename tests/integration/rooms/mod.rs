@@ -3,6 +3,7 @@
 mod bugs;
 mod counter;
 mod faults;
+mod formats;
 mod holding;
 mod hosting;
 mod matchmaking;
