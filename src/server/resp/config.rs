@@ -56,8 +56,12 @@ pub struct Config {
     pub transaction_bytes_max: ByteSize,
     /// Maximum size of a reply; a larger one becomes an error. EXEC's array counts as one reply,
     /// and keeps the elements that fit. Default 256 MiB. Higher values let a client use more
-    /// memory. A slow reader's requests are not read until it catches up.
+    /// memory.
     pub output_max: ByteSize,
+    /// Maximum size of the requests that wait while their client reads no replies, counting 64
+    /// bytes of overhead per argument. Later commands get an error, and the connection closes.
+    /// Default 256 MiB. A client can use twice this much memory, because replies wait too.
+    pub backlog_max: ByteSize,
     /// Maximum bytes of messages queued for a subscriber, plus about 128 KiB in flight to its
     /// socket. Beyond that the client is disconnected, or loses messages if it chose so with
     /// `QUORATE.SUBSCRIBER`. Default 32 MiB, as in Redis. Higher values tolerate larger bursts but
@@ -81,8 +85,9 @@ pub struct Config {
     /// and bound data for longer; if lower, more probes are sent.
     #[serde(with = "quorate_base::time::duration_text")]
     pub tcp_keepalive: Duration,
-    /// How long a client may leave pending replies unread. Default 60 s. If higher, a hung client
-    /// holds memory for longer; if lower, slow networks cause disconnects.
+    /// How long a client may leave pending replies unread once it has sent its pipeline. Default 60
+    /// s. If higher, a hung client holds memory for longer; if lower, slow networks cause
+    /// disconnects.
     #[serde(with = "quorate_base::time::duration_text")]
     pub timeout_write: Duration,
     /// The address that SENTINEL and CLUSTER report for this listener. Port 0 means the port of
@@ -131,6 +136,7 @@ impl Default for Config {
             transaction_requests_max: 65_536,
             transaction_bytes_max: ByteSize::mib(16),
             output_max: ByteSize::mib(256),
+            backlog_max: ByteSize::mib(256),
             output_pubsub_hard_max: ByteSize::mib(32),
             output_pubsub_soft_max: ByteSize::mib(8),
             output_pubsub_soft_time: Duration::from_secs(60),

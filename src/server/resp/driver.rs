@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::admit::Route;
+use super::backlog::Backlog;
 use super::batch::{BulkReadLimit, CommandBatch, ReceiverCounts, ReplySlot, ReplySource};
 use super::commands::{Handler, PortCommand};
 use super::connection::{Connection, ReplyMode};
@@ -37,7 +38,7 @@ use super::{reply, restore};
 use crate::node;
 use crate::server::migration::RawCommand;
 
-/// Pending output above which the client's requests are no longer read.
+/// Pending output above which the client's requests wait.
 pub(super) const OUTPUT_HIGH_WATER: usize = 1024 * 1024;
 
 /// Number of request words charged to the time slice as one unit of work.
@@ -71,6 +72,8 @@ pub(super) enum CloseReason {
     Idle(Duration),
     #[error("read no reply for longer than resp.timeout_write of {0:?}")]
     Stalled(Duration),
+    #[error("sent more than resp.backlog_max without reading a reply")]
+    PipelineExceeded,
     #[error("{0}: see resp.output_pubsub_hard_max and resp.output_pubsub_soft_max")]
     Backlog(ListenError),
     #[error(transparent)]
@@ -91,6 +94,7 @@ impl From<ListenError> for CloseReason {
 /// Drives the I/O and command execution of one connection.
 pub(super) struct Driver {
     pub(super) wire: Wire,
+    pub(super) backlog: Backlog,
     pub(super) connection: Connection,
     pub(super) batch: CommandBatch,
     pub(super) uncounted: Uncounted,
@@ -116,6 +120,7 @@ impl Driver {
         users.mark_changed();
         Self {
             wire,
+            backlog: Backlog::default(),
             users,
             connection,
             batch: CommandBatch::default(),
@@ -154,7 +159,13 @@ impl Driver {
             }
             self.write().await?;
             self.connection.redirect_invalidations();
-            self.pump(false).await?;
+            // A subscriber's output has limits of its own.
+            if !self.connection.pubsub.is_active() {
+                self.apply_back_pressure().await?;
+            }
+            if self.backlog.is_empty() {
+                self.pump(false).await?;
+            }
         }
     }
 
@@ -164,7 +175,7 @@ impl Driver {
         self.push_pending()?;
         let mut reads_ahead = 0;
         loop {
-            match self.wire.decode() {
+            match self.next_request() {
                 Ok(Some(words)) => {
                     self.connection.budget.spend(words.len().div_ceil(WORDS_PER_UNIT)).await;
                     self.dispatch(words).await?;
@@ -172,6 +183,7 @@ impl Driver {
                         Box::pin(self.invalidate_untracked()).await?;
                     }
                 }
+                Ok(None) if self.is_refusing() => return Box::pin(self.refuse_rest()).await,
                 Ok(None) if reads_ahead < READS_AHEAD_MAX && self.is_subscribing() => {
                     reads_ahead += 1;
                     if !Box::pin(self.read_while_subscribing()).await? {
@@ -452,9 +464,7 @@ impl Driver {
         connection.end_exec();
         connection.update_info();
         self.wire.set_authenticated(connection.is_authenticated);
-        if self.connection.out.len() > OUTPUT_HIGH_WATER {
-            self.drain().await?;
-        }
+        self.apply_back_pressure().await?;
         self.push_pending()
     }
 
@@ -536,7 +546,8 @@ impl Driver {
                 ReplySource::Error(_) | ReplySource::Queued => {}
             }
             if self.connection.out.len() > OUTPUT_HIGH_WATER {
-                self.drain_while_open().await?;
+                let result = self.apply_back_pressure().await;
+                self.unless_interrupted(result)?;
             }
         }
         self.connection.handle.closing.set_writing(false);

@@ -8,6 +8,7 @@
 //! | Topic | Files |
 //! |---|---|
 //! | The way of a request | `server.rs` accepts, `driver.rs` reads and replies, `admit.rs` checks, `batch.rs` groups, `recheck.rs` executes through `slots.rs`, `accounts.rs` calls the node |
+//! | A client that sends without reading | `read_write.rs`, `backlog.rs` |
 //! | The commands that the port answers itself | `commands` |
 //! | The order of commands from different connections | `ticket_queue.rs`, `pending_writes.rs` |
 //! | Users | `login.rs`, `src/data/command/users` |
@@ -27,6 +28,7 @@ mod accounts;
 mod admit;
 mod amend;
 mod backend;
+mod backlog;
 mod batch;
 mod binding;
 mod blocking;

@@ -74,7 +74,8 @@ impl Driver {
             return Ok(());
         }
         connection.add_reply(reply, size, 0).await;
-        self.drain_while_open().await?;
+        let result = self.drain().await;
+        self.unless_interrupted(result)?;
         self.pending_pop = Some(PendingPop { receipt, written_at: Instant::now() });
         Ok(())
     }

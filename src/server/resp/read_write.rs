@@ -26,27 +26,45 @@ impl Driver {
 
     /// Writes until the output is empty.
     pub(super) async fn drain(&mut self) -> Result<(), CloseReason> {
+        self.write_until(|it| it.connection.out.is_empty()).await
+    }
+
+    /// Holds up the next request while the output is large. That ends early if the requests that
+    /// wait have become larger still; see `backlog.rs`.
+    pub(super) async fn apply_back_pressure(&mut self) -> Result<(), CloseReason> {
+        if self.connection.out.len() <= OUTPUT_HIGH_WATER.max(self.backlog.bytes()) {
+            return Ok(());
+        }
+        self.write_until(|it| it.connection.out.len() <= it.backlog.bytes()).await
+    }
+
+    async fn write_until(&mut self, is_done: fn(&Self) -> bool) -> Result<(), CloseReason> {
         loop {
             self.write().await?;
-            if self.connection.out.is_empty() {
+            if is_done(self) {
                 return Ok(());
             }
             let timeout = self.connection.shared.config.timeout_write;
-            tokio::select! {
+            let must_read = tokio::select! {
                 biased;
                 () = self.connection.handle.killed() => return Err(CloseReason::Killed),
-                ready = self.wire.ready(false, true) => {
-                    ready?;
-                }
+                ready = self.wire.ready(false, true) => ready.map(|_| false)?,
                 error = self.connection.pubsub.overflowed() => return Err(error.into()),
-                () = until(self.wire.stall_deadline(timeout)) => return Err(CloseReason::Stalled(timeout)),
+                () = until(self.stall_deadline()) => return Err(CloseReason::Stalled(timeout)),
+                ready = self.must_read_ahead() => ready.map(|()| true)?,
+            };
+            if must_read {
+                self.read_ahead().await?;
             }
         }
     }
 
-    /// Like [`Self::drain`], but leaves the rest to `closing.rs` if the port closes.
-    pub(super) async fn drain_while_open(&mut self) -> Result<(), CloseReason> {
-        let result = self.drain().await;
+    /// Passes on the `result` of a wait for the socket, unless the wait has ended because the port
+    /// closes. `closing.rs` then sends the rest.
+    pub(super) fn unless_interrupted(
+        &self,
+        result: Result<(), CloseReason>,
+    ) -> Result<(), CloseReason> {
         if self.is_interrupted(&result) { Ok(()) } else { result }
     }
 
@@ -61,7 +79,7 @@ impl Driver {
         let config = &connection.shared.config;
         let is_listening = connection.pubsub.is_active();
         let has_space = !is_blocked || self.wire.buffered_len() < BLOCKED_INPUT_MAX;
-        let reads = connection.out.len() < OUTPUT_HIGH_WATER && has_space;
+        let reads = connection.out.len() <= OUTPUT_HIGH_WATER && has_space;
         let writes = !connection.out.is_empty();
         let may_push = connection.may_push();
         let may_invalidate = connection.out.len() < OUTPUT_HIGH_WATER;
@@ -69,7 +87,7 @@ impl Driver {
         let stall = config.timeout_write;
         let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();
         let idle_deadline = if may_idle { None } else { self.wire.last_read.checked_add(idle) };
-        let stall_deadline = if is_listening { None } else { self.wire.stall_deadline(stall) };
+        let stall_deadline = if is_listening { None } else { self.stall_deadline() };
         let confirm_deadline = self.pending_pop.as_ref().and_then(PendingPop::deadline);
         let ready = tokio::select! {
             biased;

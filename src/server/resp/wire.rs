@@ -1,6 +1,6 @@
 //! One connection's socket and read buffer.
 //!
-//! Invariant: reads happen only on demand, so a client that ignores its replies gets back pressure.
+//! Invariant: reads happen only on demand, so the driver decides about back pressure.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -115,11 +115,6 @@ impl Wire {
     /// Returns `true` if the peer reset the connection, meaning that it left data unread.
     pub(super) fn is_reset(&self) -> bool {
         !matches!(self.stream.take_error(), Ok(None))
-    }
-
-    /// Returns when a client that is not reading times out.
-    pub(super) fn stall_deadline(&self, timeout: Duration) -> Option<Instant> {
-        self.stalled_since.and_then(|since| since.checked_add(timeout))
     }
 
     /// Waits until the socket is readable (if `reads`) or writable (if `writes`).

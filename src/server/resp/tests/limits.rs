@@ -66,6 +66,54 @@ async fn a_client_that_reads_late_gets_everything() {
     drop(writing.await.unwrap().unwrap());
 }
 
+/// Sends `requests` and the end of the input before it reads. Returns the lines of the replies.
+async fn send_before_reading(fixture: &Fixture, requests: String) -> Vec<String> {
+    let mut stream = fixture.connect().await.stream;
+    let mut replies = String::new();
+    let exchange = async {
+        stream.write_all(requests.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+        stream.read_to_string(&mut replies).await.unwrap();
+    };
+    timeout(TIMEOUT * 4, exchange).await.unwrap();
+    replies.lines().map(str::to_owned).collect()
+}
+
+/// A request and a reply of this size fill the socket's buffers after a few hundred pairs.
+const PAIR_SIZE: usize = 20_000;
+const PAIRS: usize = 2_000;
+
+/// Returns pairs of a counter's increment and an echo of a long text.
+fn deep_pipeline() -> String {
+    let text = "x".repeat(PAIR_SIZE);
+    format!("INCR n\r\n*2\r\n$4\r\nECHO\r\n${PAIR_SIZE}\r\n{text}\r\n").repeat(PAIRS)
+}
+
+#[tokio::test]
+async fn a_client_that_sends_everything_before_it_reads_gets_each_reply_in_order() {
+    let fixture = Fixture::open().await;
+    let requests = format!("{0}*x\r\n{0}", deep_pipeline());
+    let lines = send_before_reading(&fixture, requests).await;
+    let (pairs, rest) = lines.as_chunks::<3>();
+    assert_eq!(pairs.len(), PAIRS);
+    for (number, [count, _, text]) in (1..).zip(pairs) {
+        assert_eq!((count, text.len()), (&format!(":{number}"), PAIR_SIZE));
+    }
+    assert_eq!(rest, ["-ERR Protocol error: invalid multibulk length"]);
+}
+
+#[tokio::test]
+async fn each_command_beyond_the_backlog_gets_an_error_and_has_no_effect() {
+    let fixture = Fixture::open_with(|config| config.backlog_max = ByteSize::mib(2)).await;
+    let lines = send_before_reading(&fixture, deep_pipeline()).await;
+    let is_refusal = |line: &&String| line.starts_with("-ERR pipeline exceeds resp.backlog_max");
+    let refused = lines.iter().rev().take_while(is_refusal).count();
+    let count = |first: char| lines.iter().filter(|line| line.starts_with(first)).count();
+    assert!(refused > 0);
+    assert_eq!(count(':') + count('$') + refused, 2 * PAIRS);
+    fixture.connect().await.check("GET n", &[&format!("'{}'", count(':'))]).await;
+}
+
 #[tokio::test]
 async fn a_reply_above_the_limit_is_an_error_in_its_place() {
     let fixture = Fixture::open_with(|config| config.output_max = ByteSize::kib(1)).await;
