@@ -21,6 +21,10 @@ use crate::pubsub::subscribers::table::SubscriberId;
 const PRUNE_RESEND_FACTOR: u32 = 64;
 /// A full table evicts one in this many of its records.
 const EVICTION_DIVISOR: usize = 64;
+/// How many channels each new pattern may be compared with, and how many more all patterns together
+/// may for each record that was added.
+const COMPARISONS_PER_PATTERN: usize = 64;
+const COMPARISONS_PER_RECORD: usize = 4;
 
 /// The channels that this node has pruned at its publishers.
 #[derive(Debug, Default)]
@@ -39,6 +43,18 @@ pub(super) struct PruneTable {
     last_number: u64,
     /// The name after which the next eviction resumes.
     eviction_cursor: Option<Name>,
+    /// How many comparisons with patterns the records have paid for; see [`Self::matching`].
+    comparisons_left: usize,
+    /// Whether every plain channel of an open publisher has a pending graft.
+    is_all_grafted: bool,
+}
+
+/// What a new subscription must have grafted, wait for, and report as lost.
+#[derive(Default)]
+struct Needs {
+    names: OrdMap<NodeId, Vec<Name>>,
+    grafts: OrdSet<u64>,
+    broken: BTreeSet<NodeId>,
 }
 
 /// Records that one publisher was told not to send a channel.
@@ -178,6 +194,9 @@ impl PruneTable {
         records.push(PruneRecord { publisher, graft: None });
         self.len += 1;
         self.bytes += added;
+        self.comparisons_left =
+            (self.comparisons_left + COMPARISONS_PER_RECORD).min(self.len * COMPARISONS_PER_RECORD);
+        self.is_all_grafted = false;
         if let Some(entry) = self.publishers.get_mut(&publisher) {
             entry.prunes += 1;
         }
@@ -240,26 +259,8 @@ impl PruneTable {
         if self.len == 0 {
             return actions;
         }
-        let mut to_graft: OrdMap<NodeId, Vec<Name>> = OrdMap::new();
-        let mut graft_ids: OrdSet<u64> = OrdSet::new();
-        let mut broken: BTreeSet<NodeId> = BTreeSet::new();
-        for (name, record) in self.matching(kind, name) {
-            match record.graft {
-                Some(id) => {
-                    graft_ids.insert(id);
-                }
-                None if self
-                    .publishers
-                    .get(&record.publisher)
-                    .is_some_and(|entry| entry.is_open) =>
-                {
-                    to_graft.entry(record.publisher).or_default().push(name);
-                }
-                None => {
-                    broken.insert(record.publisher);
-                }
-            }
-        }
+        let Needs { names: to_graft, grafts: mut graft_ids, broken } =
+            self.matching(kind, name).unwrap_or_else(|| self.everything());
         for publisher in broken {
             if let Some(entry) = self.publishers.get_mut(&publisher) {
                 entry.to_notify.insert(subscriber);
@@ -284,26 +285,57 @@ impl PruneTable {
         actions
     }
 
-    fn matching(&self, kind: Kind, name: &[u8]) -> Vec<(Name, PruneRecord)> {
-        let expand = |kind: Kind, channel: &Bytes, records: &[PruneRecord]| {
-            let pairs = records.iter().map(|record| ((kind, channel.clone()), *record));
-            pairs.collect::<Vec<_>>()
-        };
+    /// Returns the needs of a subscription. Returns `None` for a pattern whose search would take
+    /// more comparisons than are left. Many patterns thus cost no more than the prunes have cost.
+    fn matching(&mut self, kind: Kind, name: &[u8]) -> Option<Needs> {
         if kind != Kind::Pattern {
-            let entry = self.map(kind).get_key_value(name);
-            return entry
-                .map_or_else(Vec::new, |(channel, records)| expand(kind, channel, records));
+            return Some(self.needs_of(kind, self.map(kind).get_key_value(name).into_iter()));
         }
         let literals = glob::literals(name);
         let prefix = literals.first().filter(|first| first.start == 0).cloned();
         let prefix = prefix.and_then(|range| name.get(range)).unwrap_or_default();
         let from = (Bound::Included(prefix), Bound::Unbounded);
         let range = self.channels.range::<[u8], _>(from);
-        range
-            .take_while(|(channel, _)| channel.starts_with(prefix))
-            .filter(|(channel, _)| glob::matches(name, channel))
-            .flat_map(|(channel, records)| expand(Kind::Channel, channel, records))
-            .collect()
+        let candidates = range.take_while(|(channel, _)| channel.starts_with(prefix));
+        let allowed = self.comparisons_left + COMPARISONS_PER_PATTERN;
+        let count = candidates.clone().take(allowed + 1).count();
+        self.comparisons_left = allowed.saturating_sub(count).min(self.comparisons_left);
+        let pattern = glob::Glob::new(name);
+        let matches = candidates.filter(|(channel, _)| pattern.matches(channel));
+        (count <= allowed).then(|| self.needs_of(Kind::Channel, matches))
+    }
+
+    /// Returns the needs of a pattern that may match any channel. A needless graft is harmless: the
+    /// publisher sends the channel until it is pruned again.
+    fn everything(&mut self) -> Needs {
+        let mut needs = Needs::default();
+        if !std::mem::replace(&mut self.is_all_grafted, true) {
+            needs = self.needs_of(Kind::Channel, self.channels.iter());
+        }
+        needs.grafts.extend(self.grafts.keys());
+        let broken = self.publishers.iter().filter(|(_, it)| !it.is_open && it.prunes > 0);
+        needs.broken.extend(broken.map(|(publisher, _)| *publisher));
+        needs
+    }
+
+    fn needs_of<'a>(
+        &self,
+        kind: Kind,
+        channels: impl Iterator<Item = (&'a Bytes, &'a Vec<PruneRecord>)>,
+    ) -> Needs {
+        let mut needs = Needs::default();
+        for (channel, records) in channels {
+            for &PruneRecord { publisher, graft } in records {
+                if let Some(id) = graft {
+                    needs.grafts.insert(id);
+                } else if self.publishers.get(&publisher).is_some_and(|entry| entry.is_open) {
+                    needs.names.entry(publisher).or_default().push((kind, channel.clone()));
+                } else {
+                    needs.broken.insert(publisher);
+                }
+            }
+        }
+        needs
     }
 
     /// Starts grafts at one publisher, split to fit frames, and returns their ids.

@@ -98,6 +98,35 @@ fn subscribing_to_unpruned_channel_does_not_wait() {
 }
 
 #[test]
+fn many_patterns_graft_all_channels_once_instead_of_searching_them_again() {
+    const CHANNELS: usize = 1_000;
+    let limits = Limits { prune_after: 1, prunes: 2 * CHANNELS, bytes: u64::MAX };
+    let mut interest = listener(limits, &[1]);
+    for number in 0..CHANNELS {
+        assert_eq!(unwanted(&mut interest, 1, &format!("game:user:{number}")).len(), 1);
+    }
+    assert_eq!(subscribe(&mut interest, Kind::Pattern, "game:*:team"), []);
+    let mut grafted = Vec::new();
+    let mut subscribe_to = |interest: &mut Interest, pattern: &str| {
+        let actions = subscribe(interest, Kind::Pattern, pattern);
+        for action in &actions {
+            if let Action::Graft { names, .. } = action {
+                grafted.extend(names.clone());
+            }
+        }
+        matches!(actions.last(), Some(Action::Wait(_)))
+    };
+    for number in 0..100 {
+        subscribe_to(&mut interest, &format!("game:*:team:{number}"));
+    }
+    assert!(subscribe_to(&mut interest, "game:*:7"), "it must wait for the pending graft");
+    unwanted(&mut interest, 1, "game:late");
+    assert!(subscribe_to(&mut interest, "game:*ate"));
+    assert_eq!((grafted.len(), grafted.last()), (CHANNELS + 1, Some(&name("game:late"))));
+    interest.local.check(limits);
+}
+
+#[test]
 fn subscription_waits_for_every_publisher_that_was_told_not_to_send() {
     let mut interest = listener(LIMITS, &[1, 2, 3]);
     prune(&mut interest, 1, "c");
