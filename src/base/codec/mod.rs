@@ -58,10 +58,44 @@ impl bincode::enc::write::Writer for Appender<'_> {
 /// See [`encode`].
 #[must_use]
 pub fn size_of<T: Serialize>(value: &T) -> usize {
-    let mut counter = bincode::enc::write::SizeWriter { bytes_written: 1 };
-    bincode::serde::encode_into_writer(value, &mut counter, config())
-        .expect("plain data is encodable and a counter takes it");
-    counter.bytes_written
+    Counter::of(value).bytes
+}
+
+/// Estimates the memory of `value`, which for small fields is many times their encoded size.
+///
+/// # Panics
+/// See [`encode`].
+#[must_use]
+pub fn size_in_memory<T: Serialize>(value: &T) -> usize {
+    // A byte string is written in two parts, and takes 32 bytes and the rounding of its allocation.
+    // The same amount covers the padding of an enum with a few numbers.
+    const BYTES_PER_PART: usize = 24;
+    let Counter { bytes, parts } = Counter::of(value);
+    bytes.saturating_add(parts.saturating_mul(BYTES_PER_PART))
+}
+
+/// Counts the bytes of an encoding, and the numbers, tags and strings in which they are written.
+struct Counter {
+    bytes: usize,
+    parts: usize,
+}
+
+impl Counter {
+    fn of<T: Serialize>(value: &T) -> Self {
+        let mut counter = Self { bytes: 1, parts: 0 };
+        bincode::serde::encode_into_writer(value, &mut counter, config())
+            .expect("plain data is encodable and a counter takes it");
+        counter
+    }
+}
+
+impl bincode::enc::write::Writer for Counter {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
+        self.bytes += bytes.len();
+        self.parts += 1;
+        Ok(())
+    }
 }
 
 /// Decodes a value that occupies all of `bytes`.

@@ -14,8 +14,8 @@ use crate::replica::shared::Replica;
 
 /// Lower bound of [`retained_max`]. This much can be in flight to a healthy node.
 const RETAINED_BYTES_MIN: usize = 8 << 20;
-/// Ratio of memory size to disk size for small values. A durable log counts disk size.
-const MEMORY_PER_DISK: usize = 4;
+/// The most by which a large state lets a durable log exceed its limit before a snapshot.
+const DURABLE_FACTOR_MAX: usize = 4;
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -23,24 +23,33 @@ pub(crate) struct Compaction {
     last_warning: Option<Instant>,
 }
 
+/// Returns the size of the log at which a snapshot is due. One in memory is cheap. One on disk
+/// writes the whole state, so the log may first grow as large as that.
+fn snapshot_threshold(replica: &Replica, limit: usize) -> usize {
+    let state = if replica.log.is_durable() { state_size(replica) } else { 0 };
+    state.clamp(limit / 3, limit.saturating_mul(DURABLE_FACTOR_MAX))
+}
+
 /// Returns how large the log may grow to keep entries for a connected node. Scales with the state:
 /// purging the entries written during a snapshot transfer would force another transfer.
 fn retained_max(replica: &Replica) -> usize {
-    let state = replica.state.with(|keyspace| keyspace.usage().used);
-    let state = usize::try_from(state).unwrap_or(usize::MAX);
-    RETAINED_BYTES_MIN.max(if replica.log.is_durable() { state / MEMORY_PER_DISK } else { state })
+    RETAINED_BYTES_MIN.max(state_size(replica))
+}
+
+fn state_size(replica: &Replica) -> usize {
+    usize::try_from(replica.state.with(|keyspace| keyspace.usage().used)).unwrap_or(usize::MAX)
 }
 
 impl Compaction {
     /// Snapshots and purges a large log, keeping a quarter of the limit for lagging followers.
-    /// In-memory snapshots are cheap, so they start at a third of the limit.
     pub(crate) async fn trim_log(&mut self, shared: &Observers) {
         let replica = &*shared.replica;
         replica.state.feeds.trim_excerpts(replica.log.purged().map_or(0, |id| id.index()));
         let limit =
             usize::try_from(replica.config.snapshot_log_bytes.as_u64()).unwrap_or(usize::MAX);
         let size = replica.log.size().1;
-        if size <= if replica.log.is_durable() { limit } else { limit / 3 } {
+        let threshold = snapshot_threshold(replica, limit);
+        if size <= threshold {
             return;
         }
         let Some(mut purge_to) = replica.log.index_before_last(limit / 4) else {
@@ -48,7 +57,7 @@ impl Compaction {
         };
         let members = shared.match_indexes();
         let snapshot_index = replica.snapshot_index();
-        let twice = limit.saturating_mul(2);
+        let twice = limit.max(threshold).saturating_mul(2);
         let linked = replica.links.transport.linked();
         let members =
             members.into_iter().filter(|(id, _)| size <= twice || linked.borrow().contains(id));

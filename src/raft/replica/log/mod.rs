@@ -107,7 +107,7 @@ impl LogStore {
             {
                 return Err(damaged("a feature level that only a later version supports")());
             }
-            let size = size_on_disk(&entry);
+            let size = size_in_memory(&entry);
             let pushed = memory.log.push(index, entry, size);
             pushed.map_err(|_| damaged("an entry out of its order")())?;
         }
@@ -464,10 +464,10 @@ pub struct LogSlice {
     pub entries: Vec<LogEntry>,
 }
 
-fn size_on_disk(entry: &LogEntry) -> usize {
+fn size_in_memory(entry: &LogEntry) -> usize {
     const ENVELOPE: usize = 64;
     match &entry.payload {
-        EntryPayload::Normal(proposal) => codec::size_of(proposal).saturating_add(ENVELOPE),
+        EntryPayload::Normal(proposal) => codec::size_in_memory(proposal).saturating_add(ENVELOPE),
         EntryPayload::Blank | EntryPayload::Membership(_) => ENVELOPE,
     }
 }

@@ -8,29 +8,14 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use quorate_base::codec;
-use quorate_data::command::Request;
 use quorate_disk::log::{Error, Write};
 
-use super::{COMMITTED, LogStore, REMOVE_BATCH_LEN, VOTE, size_on_disk};
+use super::{COMMITTED, LogStore, REMOVE_BATCH_LEN, VOTE, size_in_memory};
 use crate::replica::raft::{LogEntry, LogId, Types, Vote};
 use crate::replica::test_hook::{self, Seen};
 
 /// Maximum size of one AppendEntries, unless a single entry is larger.
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Estimates an entry's size in memory, which for small values is several times that on disk.
-fn size_in_memory(entry: &LogEntry) -> usize {
-    let requests = match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.0.requests(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => &[],
-    };
-    let commands = requests.iter().map(|request| match request {
-        Request::One(_) => 1,
-        Request::Transaction { operations, .. } => operations.len().saturating_add(1),
-    });
-    let commands: usize = commands.sum();
-    size_on_disk(entry).saturating_add(commands.saturating_mul(size_of::<Request>()))
-}
 
 impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
@@ -101,8 +86,7 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = LogEntry> + Send,
         I::IntoIter: Send,
     {
-        let size_of = if self.0.disk.is_some() { size_on_disk } else { size_in_memory };
-        let sized = |entry: LogEntry| (entry.index(), size_of(&entry), entry);
+        let sized = |entry: LogEntry| (entry.index(), size_in_memory(&entry), entry);
         let entries: Vec<_> = entries.into_iter().map(sized).collect();
         let changes_members =
             |entry: &LogEntry| matches!(entry.payload, EntryPayload::Membership(_));
