@@ -458,6 +458,8 @@ pub(crate) async fn start(
         }
     };
     if let Stage::Ready(node) = &reached {
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        tokio::spawn(crate::trim::run(node.clone()));
         if context.is_debugged {
             tracing::info!("a debugger is open, so a pause of JavaScript does not count as a hang");
         } else {

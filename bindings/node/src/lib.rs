@@ -26,6 +26,8 @@ mod port;
 mod ports;
 mod runtime;
 mod streams;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod trim;
 mod unstored;
 mod value;
 mod watchdog;
