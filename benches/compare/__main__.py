@@ -17,7 +17,7 @@ sys.path.append(str(RIG))
 NAMES = ["throughput", "cost", "memory", "packets", "calls", "durable", "scripts", "leaderboard", "limits", "streams"]
 NAMES += ["rdb", "jobs", "distance", "eviction", "fleet", "outages"]
 # These run only when they are named.
-OPTIONAL = ["hiqlite", "instructions", "loads", "million", "matchmaking"]
+OPTIONAL = ["hiqlite", "instructions", "unrelated", "loads", "million", "matchmaking"]
 EARLIER_NAMES = {"game": "matchmaking", "joins": "matchmaking"}
 # These count or drop packets, so they get a private network.
 PRIVATE = ["packets", "fleet", "outages"]

@@ -66,12 +66,17 @@ def send(client: Client, listeners: list[Client], request: tuple, depth: int, ba
                 same("a message", listener.read()[-1], VALUE)
 
 
-def measure(program: str, node_count: int, size: int) -> dict[str, float]:
-    def counted(nodes: Cluster) -> list[str]:
+def under_valgrind(program: str) -> Callable[[Cluster], list[str]]:
+    def command(nodes: Cluster) -> list[str]:
         counts = f"--callgrind-out-file={nodes.folder}/callgrind.out.%p"
         return ["valgrind", "--tool=callgrind", counts, program, "serve"]
 
-    with quorate(node_count, config=CONFIG + (NO_LEASE if node_count > 1 else ""), command=counted) as nodes:
+    return command
+
+
+def measure(program: str, node_count: int, size: int) -> dict[str, float]:
+    config = CONFIG + (NO_LEASE if node_count > 1 else "")
+    with quorate(node_count, config=config, command=under_valgrind(program)) as nodes:
         leader = nodes.leader()
         listeners = [Client(nodes[number % node_count].port) for number in range(LISTENERS)]
         for listener in listeners:
