@@ -110,6 +110,11 @@ impl Consensus {
         self.shared.requests.own_capacity()
     }
 
+    /// Returns the memory that this process may use, and the limit that it comes from.
+    pub fn own_memory(&self) -> Option<(u64, &'static str)> {
+        self.shared.replica.local.budget.lowest(self.shared.requests.replicas_on_this_machine())
+    }
+
     /// The largest state that the smallest member can hold.
     pub fn state_capacity(&self) -> u64 {
         self.shared

@@ -29,7 +29,7 @@ use super::reads::Freshness;
 use super::{streams, trial};
 use crate::node::game_rooms::deferred::AwaitCounts;
 use crate::node::listings::access;
-use crate::node::monitoring::operator;
+use crate::node::monitoring::{memory, operator};
 use crate::node::redis_clients::dumps::Dumps;
 use crate::node::redis_clients::script_messages;
 use crate::node::redis_clients::script_pubsub::{PubSubExchange, count_before_pubsub};
@@ -140,6 +140,7 @@ impl Node {
             let mut outcome = outcome.await.map_err(|error| node.quorum().client_error(error));
             if let Ok(replies) = &mut outcome {
                 script_messages::publish(&node.0.handles, replies).await;
+                memory::explain_refusals(node.consensus(), replies);
             }
             node.0.latencies.record(
                 count,
@@ -569,6 +570,7 @@ impl Execution<'_> {
             match node.consensus().submit_by(requests, self.deadline).await {
                 Ok(mut batch_replies) => {
                     script_messages::publish(&node.0.handles, &mut batch_replies).await;
+                    memory::explain_refusals(node.consensus(), &mut batch_replies);
                     self.deadline = node.consensus().deadline().max(self.deadline);
                     self.replies.extend(batch_replies.into_iter().skip(guards).map(Ok));
                 }

@@ -1,5 +1,5 @@
 //! Warns the operator when the cluster's data is close to its memory limit, and names the largest
-//! keys.
+//! keys. It also says where that limit comes from.
 //!
 //! `keyspace/cost/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no
 //! lock.
@@ -12,6 +12,7 @@ use quorate_base::task;
 use quorate_base::time::beat;
 use quorate_cluster::Consensus;
 use quorate_data::command::settings::Setting;
+use quorate_data::command::{Error, Reply};
 use quorate_data::keyspace::{KeySize, Usage};
 use tokio::time::Instant;
 
@@ -115,9 +116,39 @@ impl MemoryWatch {
         let percent = used.saturating_mul(100) / limit.max(1);
         let text = format!("the state has {} of {} ({percent} %)", ByteSize(used), ByteSize(limit));
         tracing::warn!(
-            "{text}; at the limit, writes that add data get OOM errors; delete keys or raise cluster.state_max; the largest keys are {}",
+            "{text}; at the limit, writes that add data get OOM errors; delete keys or raise cluster.state_max{}; the largest keys are {}",
+            origin_of_limit(&self.consensus),
             format_keys(&largest.unwrap_or_default())
         );
         self.recorder.record_trouble("state size", text);
+    }
+}
+
+/// Adds the origin of the limit to each `OOM` error. The keyspace cannot, because its replies must
+/// be the same on all nodes.
+pub(in crate::node) fn explain_refusals(consensus: &Consensus, replies: &mut [Reply]) {
+    for reply in replies {
+        if let Reply::Error(Error::Text(text)) = reply
+            && text.starts_with("OOM ")
+        {
+            *text = format!("{text}{}", origin_of_limit(consensus)).into();
+        }
+    }
+}
+
+/// Returns a clause that names the origin of an automatic limit, or else nothing.
+fn origin_of_limit(consensus: &Consensus) -> String {
+    if consensus.settings().get(Setting::StateMax) != 0 {
+        return String::new();
+    }
+    let is_smallest = consensus.usage().limit >= Some(consensus.own_capacity());
+    match consensus.own_memory().filter(|_| is_smallest) {
+        Some((memory, origin)) => format!(
+            "; the limit is about a quarter of the {} that this process gets from {origin}",
+            ByteSize(memory)
+        ),
+        None => {
+            "; the limit follows from the memory of another node, whose log says more".to_owned()
+        }
     }
 }

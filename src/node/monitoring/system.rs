@@ -39,8 +39,10 @@ pub(in crate::node) fn budget(log: u64) -> Budget {
     let unused = unused_data(&read_or_empty("/proc/self/status"));
     let data = soft_limit(&limits, "Max data size").map(|bytes| bytes.saturating_sub(unused));
     let rlimits = [data, soft_limit(&limits, "Max address space")];
+    let process = rlimits.into_iter().chain([pm2.filter(|bytes| *bytes > 0)]).flatten().min();
     Budget {
-        process: rlimits.into_iter().chain([pm2.filter(|bytes| *bytes > 0)]).flatten().min(),
+        process,
+        is_of_pm2: process == pm2,
         group: cgroup_limit(Path::new("/sys/fs/cgroup"), &read_or_empty("/proc/self/cgroup")),
         machine: Memory::read().machine,
         log,

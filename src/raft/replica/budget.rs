@@ -29,6 +29,9 @@ pub struct Demand {
 pub struct Budget {
     /// The lowest per-process limit.
     pub process: Option<u64>,
+    /// Whether that limit is PM2's. It only explains errors, so other nodes are not told.
+    #[serde(skip)]
+    pub is_of_pm2: bool,
     /// The lowest cgroup limit, and the maximum number of processes that share it.
     pub group: Option<(u64, u64)>,
     pub machine: Option<u64>,
@@ -40,16 +43,24 @@ impl Budget {
     /// Returns the state limit for one of `nodes` on this machine, rounded down to a MiB, or
     /// `u64::MAX` if no memory limit is known.
     pub fn state_max(self, nodes: usize) -> u64 {
+        let Some((memory, _)) = self.lowest(nodes) else { return u64::MAX };
+        let state = (memory - self.log.min(memory / 2)) / MEMORY_PER_STATE;
+        (state >> 20).max(1) << 20
+    }
+
+    /// Returns the memory of one of `nodes` on this machine, and the limit that it comes from.
+    pub fn lowest(self, nodes: usize) -> Option<(u64, &'static str)> {
         // Round up to a power of two, so that most joins and leaves need no new log entry.
         let share = |bytes: u64, nodes: u64| bytes / nodes.max(1).next_power_of_two();
         let nodes = nodes as u64;
         let group = self.group.map(|(bytes, processes)| share(bytes, nodes.min(processes)));
         let machine = self.machine.map(|bytes| share(bytes, nodes));
-        let Some(memory) = [self.process, group, machine].into_iter().flatten().min() else {
-            return u64::MAX;
-        };
-        let state = (memory - self.log.min(memory / 2)) / MEMORY_PER_STATE;
-        (state >> 20).max(1) << 20
+        let limits = [
+            (self.process, if self.is_of_pm2 { "PM2's max_memory_restart" } else { "ulimit" }),
+            (group, "its container or service, shared by the nodes in it"),
+            (machine, "its machine, shared by the nodes on it"),
+        ];
+        limits.into_iter().filter_map(|(bytes, origin)| Some((bytes?, origin))).min()
     }
 
     /// Fails if a newcomer, as one of `nodes` on its machine, cannot hold the state.

@@ -44,11 +44,14 @@ pub(super) struct Description {
 }
 
 impl Requests {
-    pub fn own_capacity(&self) -> u64 {
+    pub fn replicas_on_this_machine(&self) -> usize {
         let sessions = self.replica.state.replicas();
         let host = &self.replica.placement.host;
-        let nodes = sessions.borrow().values().filter(|it| it.placement.host == *host).count();
-        self.replica.local.budget.state_max(nodes)
+        sessions.borrow().values().filter(|it| it.placement.host == *host).count()
+    }
+
+    pub fn own_capacity(&self) -> u64 {
+        self.replica.local.budget.state_max(self.replicas_on_this_machine())
     }
 
     pub fn demand(&self) -> Demand {
