@@ -78,7 +78,7 @@ pub(crate) enum Command {
     /// port. Run it on the bridge's machine, and add `--http` if that port is not the default one.
     /// `docs/redis/migration.md` has the steps.
     ///
-    /// The source must be a single master, up to Redis 8.8 or Valkey 9.1, that allows `PSYNC`. The
+    /// The source must be a single master, up to Redis 8.12 or Valkey 9.2, that allows `PSYNC`. The
     /// cluster must be empty, and can have only one bridge, whose node must be able to keep a copy
     /// of the state. The bridge's Redis user needs access to all keys and channels, every command
     /// that your programs use, the pub/sub commands, and `PSYNC`, `REPLCONF`, `INFO`, `CLIENT`,
@@ -194,15 +194,15 @@ pub(crate) struct Serve {
     /// separate node, add `--keep-state 0s`, and unset `QUORATE_URL`, `QUORATE_SECRET` and
     /// `QUORATE_STORE`. See `quorate restore --help` for what a backup brings back.
     ///
-    /// RDB files of Redis 2.4 to 8.8 and of Valkey up to 9.1 are accepted, including their
-    /// functions. A file is refused if it has a later RDB version, an array of Redis 8.8, a key
-    /// that belongs to a module, a slot that Valkey was importing, a string larger than
-    /// `cluster.value_max`, or a function library that does not load.
+    /// RDB files of Redis 2.4 to 8.12 and of Valkey up to 9.2 are accepted, including their
+    /// functions. A file is refused if it has a later RDB version, a key of a type that quorate
+    /// lacks, a slot that Valkey was importing, a string larger than `cluster.value_max`, or a
+    /// function library that does not load. So is one that Valkey has compressed as a whole.
     ///
-    /// Module data outside keys and the records of `XADD ... IDMP` are skipped. Pending entries of
-    /// streams keep their age, and those that `XNACK` has released can be claimed at once. If the
-    /// file has keys in another database than 0, or under a prefix, a warning names the options
-    /// that a presence needs to see them.
+    /// Module data outside keys, the marks of `BLESS` and the records of `XADD ... IDMP` are
+    /// skipped. Pending entries of streams keep their age, and those that `XNACK` has released can
+    /// be claimed at once. If the file has keys in another database than 0, or under a prefix, a
+    /// warning names the options that a presence needs to see them.
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
     /// How many threads serve clients and other nodes; one uses the least CPU, more handle more

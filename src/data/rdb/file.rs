@@ -1,21 +1,23 @@
 //! Reads an RDB file key by key.
 //!
-//! Holds one value in memory at a time. The checksum is verified at the end of the file.
+//! Holds the hash templates and one value in memory. The checksum is verified at the end.
 
 use std::collections::BTreeSet;
 use std::io::Read;
 
 use bytes::Bytes;
 
-use super::Value;
 use super::input::{Error, Input, Limits};
 use super::libraries::LIBRARY;
-use super::read::{
-    KEY_METADATA, VERSION_VALKEY, module_name, skip_key_metadata, skip_module, value,
-};
+use super::read::{KEY_METADATA, module_name, skip_key_metadata, skip_module, value};
+use super::templates::Templates;
+use super::{Value, valkey};
 
-/// The version that Redis 8.8 writes.
-pub(super) const VERSION_MAX: u32 = 14;
+/// The version that Redis 8.12 writes.
+pub(super) const VERSION_MAX: u32 = 17;
+
+/// The version that Valkey 9.2 writes.
+const VERSION_MAX_VALKEY: u32 = 81;
 
 /// The first version with a checksum.
 const VERSION_CHECKSUM: u32 = 5;
@@ -25,31 +27,31 @@ const MAGIC: &[u8] = b"REDIS";
 /// Valkey has used its own magic string and version numbers since 9.0.
 const MAGIC_VALKEY: &[u8] = b"VALKEY";
 
+/// The start of a file that Valkey 9.2 has compressed as a whole.
+const MAGIC_COMPRESSED: &[u8] = b"VCS";
+
 /// The opcode of a field that describes the file, such as the version of its server.
 const AUXILIARY: u8 = 250;
 
 /// Maximum number of bytes of a key or server version to quote in an error.
 const EXCERPT_MAX: usize = 128;
 
-/// Fails for a version that is later than those of Redis 8.8 and Valkey 9.1.
+/// Fails for a version that is later than those of Redis 8.12 and Valkey 9.2.
 pub(super) const fn check_version(version: u32) -> Result<(), Error> {
-    match version {
-        0..=VERSION_MAX | VERSION_VALKEY => Ok(()),
-        _ if version > VERSION_VALKEY => {
-            Err(Error::Version { found: version, known: VERSION_VALKEY })
-        }
-        _ => Err(Error::Version { found: version, known: VERSION_MAX }),
-    }
+    let known = if valkey::is_version(version) { VERSION_MAX_VALKEY } else { VERSION_MAX };
+    if version <= known { Ok(()) } else { Err(Error::Version { found: version, known }) }
 }
 
-fn excerpt(text: &[u8]) -> String {
+/// Returns the start of `text`, escaped, to quote in an error.
+#[must_use]
+pub fn excerpt(text: &[u8]) -> String {
     text.get(..EXCERPT_MAX).unwrap_or(text).escape_ascii().to_string()
 }
 
 /// Returns `true` if `prefix` starts with the magic string of an RDB file.
 #[must_use]
 pub fn is_file(prefix: &[u8]) -> bool {
-    prefix.starts_with(MAGIC) || prefix.starts_with(MAGIC_VALKEY)
+    [MAGIC, MAGIC_VALKEY, MAGIC_COMPRESSED].iter().any(|magic| prefix.starts_with(magic))
 }
 
 /// A key with its value.
@@ -82,6 +84,7 @@ pub struct FileReader<R> {
     database: u64,
     left_out: BTreeSet<LeftOut>,
     libraries: Vec<Bytes>,
+    templates: Templates,
     is_ended: bool,
     /// The server that wrote the file, with its version.
     server: Option<String>,
@@ -105,6 +108,10 @@ impl<R: Read> FileReader<R> {
     pub fn open(source: R) -> Result<Self, Error> {
         let mut input = Input::new(source, Limits::NONE);
         let head = input.array::<9>()?;
+        if head.starts_with(MAGIC_COMPRESSED) {
+            let what = "compression of the whole file (set rdbcompression to lzf, and save again)";
+            return Err(input.damaged(what));
+        }
         let digits = head.strip_prefix(MAGIC).or_else(|| head.strip_prefix(MAGIC_VALKEY));
         let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
         let version = digits.and_then(|digits| digits.parse().ok()).filter(|version| *version > 0);
@@ -118,6 +125,7 @@ impl<R: Read> FileReader<R> {
             database: 0,
             left_out,
             libraries: Vec::new(),
+            templates: Templates::default(),
             is_ended: false,
             server,
             failed_key,
@@ -143,9 +151,16 @@ impl<R: Read> FileReader<R> {
             if opcode != AUXILIARY {
                 check_version(self.version)?;
             }
+            let is_valkey = valkey::is_version(self.version);
             match opcode {
+                // `BLESS` has protected the next key from eviction.
+                241 if !is_valkey => {}
+                242 if is_valkey => {
+                    return Err(input.damaged("a command of the replication stream (save again)"));
+                }
+                242 => self.templates.define(input)?,
                 // In Valkey this opcode marks a slot import, whose keys are incomplete.
-                KEY_METADATA if self.version == VERSION_VALKEY => {
+                KEY_METADATA if is_valkey => {
                     return Err(
                         input.damaged("an unfinished import of slots (save again after it)")
                     );
@@ -202,13 +217,14 @@ impl<R: Read> FileReader<R> {
     fn entry(&mut self, kind: u8, deadline: Option<u64>) -> Result<Option<FileEntry>, Error> {
         self.input.begin_value();
         let key = self.input.text()?;
-        let value = value(&mut self.input, kind, self.version).map_err(|error| {
-            let Error::Module { name, .. } = error else {
-                self.failed_key = Some(excerpt(&key));
-                return error;
-            };
-            Error::Module { key: String::from_utf8_lossy(&key).into_owned(), name }
-        })?;
+        let value =
+            value(&mut self.input, kind, self.version, &self.templates).map_err(|error| {
+                let Error::Module { name, .. } = error else {
+                    self.failed_key = Some(excerpt(&key));
+                    return error;
+                };
+                Error::Module { key: String::from_utf8_lossy(&key).into_owned(), name }
+            })?;
         let database = self.database;
         Ok((!value.is_empty()).then_some(FileEntry { database, key, deadline, value }))
     }

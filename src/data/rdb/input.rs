@@ -38,7 +38,7 @@ pub enum Error {
     /// The data has an unsupported version, or is not in RDB format.
     #[error(
         "RDB version {found} is not supported; the latest that can be read is {known} ({})",
-        if *.known == super::read::VERSION_VALKEY { "Valkey 9.1" } else { "Redis 8.8" }
+        if super::valkey::is_version(*.known) { "Valkey 9.2" } else { "Redis 8.12" }
     )]
     Version {
         /// The version of the data.
@@ -56,8 +56,8 @@ pub enum Error {
         /// The name of the type.
         name: String,
     },
-    /// The data contains a value of an unknown type.
-    #[error("the RDB type {kind} before byte {offset} is not supported")]
+    /// The data contains a value of a type that quorate does not have.
+    #[error("{} (RDB type {kind}) before byte {offset} is not supported", type_name(*.kind))]
     Unknown {
         /// The byte offset at which the problem was detected.
         offset: u64,
@@ -72,6 +72,18 @@ pub enum Error {
         /// The limit that was exceeded.
         limit: u64,
     },
+}
+
+/// Names a type that is not read. Redis' type 23 is read, so that code is always Valkey's.
+const fn type_name(kind: u8) -> &'static str {
+    match kind {
+        23 => "a path hash",
+        28 => "an array",
+        33 => "a compressed bitmap",
+        34 | 35 => "a set with expiring members",
+        36 => "a GCRA rate limit",
+        _ => "an unknown type",
+    }
 }
 
 /// Size limits for one value.
@@ -220,6 +232,16 @@ impl<R: Read> Input<R> {
             Length::Special(_) => return Err(self.damaged("a string of an unknown form")),
         };
         Ok(Bytes::from(number.to_string()))
+    }
+
+    /// Reads a count, and that many strings.
+    pub(super) fn texts(&mut self) -> Result<Vec<Bytes>, Error> {
+        let count = self.length()?;
+        self.counted_texts(count)
+    }
+
+    pub(super) fn counted_texts(&mut self, count: u64) -> Result<Vec<Bytes>, Error> {
+        (0..count).map(|_| self.charge_elements(1).and_then(|()| self.text())).collect()
     }
 
     fn compressed(&mut self) -> Result<Bytes, Error> {

@@ -40,7 +40,11 @@ pub(super) fn element(cursor: &mut Cursor<'_>) -> Result<Bytes, PackError> {
         0xf5..=0xff => return Err(PackError),
     };
     let length = before.checked_sub(cursor.0.len()).ok_or(PackError)?;
-    cursor.take(backlen_size(length))?;
+    // Some releases of Redis 8.8 and 8.10, and of Valkey 8.0 and 9.1, leave out the leading zero
+    // that these lengths have.
+    let is_short =
+        matches!(length, 16_383 | 2_097_151 | 268_435_455) && cursor.0.first() == Some(&0x7f);
+    cursor.take(backlen_size(length) - usize::from(is_short))?;
     Ok(element)
 }
 

@@ -1,6 +1,6 @@
 //! Converts between plain data and Redis' own formats: `DUMP` payloads and RDB files.
 //!
-//! Reads every encoding of Redis 2.4 to 8.8 and Valkey 8 and 9, and writes the simplest ones.
+//! Reads every encoding of Redis 2.4 to 8.12 and Valkey 8 to 9.2, and writes the simplest ones.
 //! Independent of the keyspace and the file system. No input causes a panic, and allocations are
 //! bounded by the bytes actually read, not by declared lengths.
 //!
@@ -14,19 +14,20 @@
 //!
 //! # Reading a file
 //!
-//! Files of Redis 2.4 to 8.8 and of Valkey up to 9.1 are accepted, including their functions. A
+//! Files of Redis 2.4 to 8.12 and of Valkey up to 9.2 are accepted, including their functions. A
 //! restore refuses a file that has:
 //!
 //! - a later RDB version;
-//! - an array of Redis 8.8, or a key that belongs to a module;
-//! - a slot that Valkey was importing;
+//! - an array, a compressed bitmap, a set with expiring members, a path hash, or a module's key;
+//! - a slot that Valkey was importing, or commands of its replication stream;
+//! - Valkey's compression of the whole file, with LZ4 or Zstandard;
 //! - a string larger than `cluster.value_max`;
 //! - a function library that does not load.
 //!
-//! Module data outside keys and the records of `XADD` with `IDMP` are skipped. Pending entries of
-//! streams keep their age, and those that `XNACK` has released can be claimed at once. If Colyseus'
-//! keys are in another database than 0 or under a prefix, a warning names the options that a
-//! presence needs to see them.
+//! Module data outside keys, the marks of `BLESS` and the records of `XADD` with `IDMP` are
+//! skipped. Pending entries of streams keep their age, and those that `XNACK` has released can be
+//! claimed at once. If Colyseus' keys are in another database than 0 or under a prefix, a warning
+//! names the options that a presence needs to see them.
 //!
 //! # Writing a file
 //!
@@ -45,13 +46,14 @@ mod packed;
 mod payload;
 mod read;
 mod stream;
+mod templates;
 mod valkey;
 mod write;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use self::file::{FileEntry, FileReader, LeftOut, is_file};
+pub use self::file::{FileEntry, FileReader, LeftOut, excerpt, is_file};
 pub use self::input::{Error, Limits};
 pub use self::libraries::dump_libraries;
 pub(crate) use self::libraries::{put_library, restore_libraries};

@@ -2,11 +2,18 @@
 //!
 //! Invariant: a payload with a wrong checksum is not parsed.
 
+use std::ops::RangeInclusive;
+
 use super::crc::crc64;
 use super::input::{Error, Input, Limits};
-use super::{Value, file, read};
+use super::templates::Templates;
+use super::{Value, file, read, valkey};
 
 const FOOTER_LEN: usize = 10;
+
+/// The versions in which a checksum of zero means that there is none. Redis sends such payloads to
+/// its replicas, as in place of `HIMPORT SET`.
+const OPTIONAL_CHECKSUM: RangeInclusive<u32> = 14..=file::VERSION_MAX;
 
 /// Decodes a `DUMP` payload.
 ///
@@ -17,11 +24,11 @@ pub fn restore(payload: &[u8], limits: Limits) -> Result<Value, Error> {
     let (value, version) = unseal(payload)?;
     let mut input = Input::new(value, limits);
     let mut kind = input.byte()?;
-    if kind == read::KEY_METADATA && version != read::VERSION_VALKEY {
+    if kind == read::KEY_METADATA && !valkey::is_version(version) {
         read::skip_key_metadata(&mut input)?;
         kind = input.byte()?;
     }
-    let restored = read::value(&mut input, kind, version)?;
+    let restored = read::value(&mut input, kind, version, &Templates::default())?;
     if restored.is_empty() {
         return Err(input.damaged("a collection without elements"));
     }
@@ -39,10 +46,12 @@ pub(super) fn unseal(payload: &[u8]) -> Result<(&[u8], u32), Error> {
     };
     let [low, high, sum @ ..] = *footer;
     let checksummed = payload.get(..value.len().saturating_add(2)).unwrap_or_default();
-    if crc64(0, checksummed) != u64::from_le_bytes(sum) {
+    let version = u16::from_le_bytes([low, high]).into();
+    let sum = u64::from_le_bytes(sum);
+    let has_checksum = sum != 0 || !OPTIONAL_CHECKSUM.contains(&version);
+    if has_checksum && crc64(0, checksummed) != sum {
         return Err(damaged);
     }
-    let version = u16::from_le_bytes([low, high]).into();
     file::check_version(version)?;
     Ok((value, version))
 }

@@ -8,10 +8,8 @@ use bytes::Bytes;
 
 use super::input::{Error, Input};
 use super::packed::{Packing, unpack, unpack_into};
+use super::templates::Templates;
 use super::{Field, Value, stream, valkey};
-
-/// The version of the format that Valkey 9 writes.
-pub(super) const VERSION_VALKEY: u32 = valkey::VERSION as u32;
 
 #[derive(Clone, Copy)]
 enum Score {
@@ -20,15 +18,24 @@ enum Score {
 }
 
 /// Reads a value with the type code `kind`.
-pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Result<Value, Error> {
+pub(super) fn value<R: Read>(
+    input: &mut Input<R>,
+    kind: u8,
+    version: u32,
+    templates: &Templates,
+) -> Result<Value, Error> {
     // Valkey's higher type codes do not mean the same as Redis'.
-    if version == VERSION_VALKEY && kind > valkey::EXPIRING_HASH {
-        return Err(Error::Unknown { offset: input.offset(), kind });
+    if valkey::is_version(version) && kind >= valkey::EXPIRING_HASH {
+        return match kind {
+            valkey::EXPIRING_HASH => fields(input, true).map(Value::Hash),
+            valkey::PATH_HASH => Err(Error::Unknown { offset: input.offset(), kind }),
+            _ => Err(input.damaged("a type that Valkey does not have")),
+        };
     }
     Ok(match kind {
         0 => Value::String(input.text()?),
-        1 => Value::List(texts(input)?),
-        2 => Value::Set(texts(input)?),
+        1 => Value::List(input.texts()?),
+        2 => Value::Set(input.texts()?),
         3 => Value::Sorted(members(input, Score::Text)?),
         4 => Value::Hash(fields(input, false)?),
         5 => Value::Sorted(members(input, Score::Binary)?),
@@ -44,7 +51,6 @@ pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Re
         17 => Value::Sorted(packed_members(input, Packing::Listpack)?),
         18 => Value::List(quicklist(input, true)?),
         20 => Value::Set(unpack(input, Packing::Listpack)?),
-        22 if version == VERSION_VALKEY => Value::Hash(fields(input, true)?),
         22 => Value::Hash(expiring_fields(input, None)?),
         23 => Value::Hash(packed_expiring(input)?),
         24 => {
@@ -55,17 +61,9 @@ pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Re
             let _first = input.number()?;
             Value::Hash(packed_expiring(input)?)
         }
+        29..=32 => Value::Hash(templates.hash(input, kind)?),
         _ => return Err(Error::Unknown { offset: input.offset(), kind }),
     })
-}
-
-fn texts<R: Read>(input: &mut Input<R>) -> Result<Vec<Bytes>, Error> {
-    let mut texts = Vec::new();
-    for _ in 0..input.length()? {
-        input.charge_elements(1)?;
-        texts.push(input.text()?);
-    }
-    Ok(texts)
 }
 
 fn members<R: Read>(input: &mut Input<R>, form: Score) -> Result<Vec<(Bytes, f64)>, Error> {

@@ -9,11 +9,19 @@ use super::input::{Error, Limits};
 use super::write::{FileWriter, Kind, end_payload, put_count, put_score, put_text, seal_payload};
 use super::{Field, Value, restore};
 
-/// The version of the format that Valkey 9 writes.
-pub(super) const VERSION: u16 = 80;
+/// The version of the format that Valkey 9.0 writes.
+const VERSION: u16 = 80;
+
+/// Returns `true` for a version in Valkey's own range, where some codes differ from Redis'.
+pub(super) const fn is_version(version: u32) -> bool {
+    version >= VERSION as u32
+}
 
 /// Valkey's type for a hash whose fields may have deadlines.
 pub(super) const EXPIRING_HASH: u8 = 22;
+
+/// Valkey's highest type, a tree of paths that each hold a hash.
+pub(super) const PATH_HASH: u8 = 23;
 
 /// Converts a payload of `DUMP` so that Valkey 9 restores it.
 pub fn payload_for_valkey(payload: Vec<u8>) -> Vec<u8> {

@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_base::ordered::OrdMap;
+use quorate_data::rdb::excerpt;
 use tokio::time::Instant;
 
 /// Maximum number of rejected keys to track. Beyond it, a full copy is needed.
 pub(super) const KEYS_MAX: usize = 10_000;
 /// Maximum number of rejected keys to log. The count resets once all were accepted.
 const LOGGED_MAX: usize = 100;
-/// Maximum number of bytes of a key to quote in a report.
-const EXCERPT_MAX: usize = 128;
 const KEY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a full copy, when the missing keys are unknown.
 const FULL_COPY_DELAY: Duration = Duration::from_secs(60);
@@ -34,8 +33,7 @@ pub(super) struct Refusals {
 }
 
 fn describe((database, key): &DatabaseKey, reason: &str) -> String {
-    let key = key.get(..EXCERPT_MAX).unwrap_or(key).escape_ascii();
-    format!("'{key}' of database {database}: {reason}")
+    format!("'{}' of database {database}: {reason}", excerpt(key))
 }
 
 impl Refusals {

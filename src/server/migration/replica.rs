@@ -11,6 +11,7 @@ use bytes::Bytes;
 use quorate_data::command::bridge::StreamPlace;
 use quorate_data::command::{self, Command, Operation};
 use quorate_data::keyspace::Keyspace;
+use quorate_data::rdb::excerpt;
 use quorate_data::resp::{Decoder, Limits};
 use quorate_net::pubsub::{Draft, Kind};
 use tokio::sync::Mutex;
@@ -45,9 +46,9 @@ pub(super) async fn follow(shared: &Shared, steps: &Mutex<StepWriter>) -> Error 
 async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<!, Error> {
     let mut link = shared.connect().await?;
     link.request(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
-    // Valkey 9 sends expiring fields only if the replica reports version 9. Redis rejects the
-    // option, so the reply is ignored.
-    link.send(&Pipeline::of(&[b"REPLCONF", b"version", b"9.0.0"])).await?;
+    // Valkey aborts a snapshot that has a type newer than the replica's version, without telling it
+    // why. Redis rejects the option, so the reply is ignored.
+    link.send(&Pipeline::of(&[b"REPLCONF", b"version", b"9.2.0"])).await?;
     link.line().await?;
     let saved = steps.lock().await.mark.place.clone();
     let (history, next) = match &saved {
@@ -209,7 +210,10 @@ impl Stream<'_> {
                     let database = if is_library { 0 } else { self.position.database };
                     self.batch.operations.push(Operation::new(database, command));
                 }
-                Err(error) => self.batch.refusals.push(format!("{}: {error}", name.escape_ascii())),
+                Err(error) => {
+                    let key = excerpt(arguments.first().map_or(&[], |key| key));
+                    self.batch.refusals.push(format!("{} {key}: {error}", excerpt(name)));
+                }
             },
         }
         Ok(())

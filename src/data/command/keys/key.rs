@@ -285,8 +285,13 @@ fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         rdb::Error::Damaged { .. } | rdb::Error::Short { .. } | rdb::Error::Io { .. } => {
             Error::text("ERR Bad data format")
         }
-        rdb::Error::Module { .. } | rdb::Error::Unknown { .. } | rdb::Error::TooLarge { .. } => {
+        rdb::Error::Module { name, .. } => {
+            let error = rdb::Error::Module { key: rdb::excerpt(&key), name };
             Error::Text(format!("ERR Bad data format: {error}").into())
+        }
+        rdb::Error::Unknown { .. } | rdb::Error::TooLarge { .. } => {
+            let key = rdb::excerpt(&key);
+            Error::Text(format!("ERR Bad data format: key '{key}': {error}").into())
         }
     })?;
     Ok(Command::Key(KeyCommand::Restore { key, value: Box::new(value), expiry, replace }))

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use crate::command::{Command, Operation, Reply, Request};
+use crate::command::{Command, Level, Operation, Reply, Request};
 use crate::keyspace::Limits;
 use crate::keyspace::tests::runner::{Runner, show};
 use crate::rdb::FileReader;
@@ -165,8 +165,31 @@ fn pending_entries_and_consumers_of_a_file_keep_their_age() {
 #[test]
 fn a_payload_of_a_later_version_is_refused_with_that_version() {
     let mut payload = b"\x00\x01v".to_vec();
-    crate::rdb::seal_payload(&mut payload, 15);
+    crate::rdb::seal_payload(&mut payload, 18);
     let refused = restore(&mut Runner::new(), "k", payload.into(), "");
-    let start = "-ERR DUMP payload version or checksum are wrong: RDB version 15 is not supported";
+    let start = "-ERR DUMP payload version or checksum are wrong: RDB version 18 is not supported";
     assert!(refused.starts_with(start), "{refused}");
+}
+
+fn parse_restore(value: &[u8], version: u16) -> Result<Command, String> {
+    let mut payload = value.to_vec();
+    crate::rdb::seal_payload(&mut payload, version);
+    let words = ["RESTORE".into(), "k".into(), "0".into(), payload.into()];
+    Command::parse(&words).map_err(|error| error.to_string())
+}
+
+/// So a node of an older release applies a payload that it could not have read itself.
+#[test]
+fn a_new_encoding_enters_the_log_as_an_old_one_does() {
+    let with_template = parse_restore(b"\x1f\x01\x01\x01f\x01v", 17).unwrap();
+    assert_eq!(with_template, parse_restore(b"\x04\x01\x01f\x01v", 9).unwrap());
+    assert_eq!(with_template.level(), Level::V0_2);
+}
+
+#[test]
+fn a_payload_of_a_missing_type_is_refused_with_the_type_and_the_key() {
+    let bitmap = parse_restore(b"\x21", 17).unwrap_err();
+    assert!(bitmap.starts_with("ERR Bad data format: key 'k': a compressed bitmap"), "{bitmap}");
+    let module = parse_restore(b"\x07\x00", 17).unwrap_err();
+    assert!(module.contains("the key 'k' holds a value of the module type"), "{module}");
 }

@@ -1,5 +1,7 @@
 //! Round trips of values, files of old versions, and invalid bytes.
 
+mod newest;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -137,7 +139,7 @@ proptest! {
 
     #[test]
     fn any_bytes_of_any_type_are_read_without_a_panic(
-        kind in 0..30_u8,
+        kind in 0..38_u8,
         packed in any::<bool>(),
         mut bytes in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
@@ -383,28 +385,35 @@ fn metadata_of_a_key_is_left_out() {
     assert_eq!(restore(&payload, LIMITS).unwrap(), Value::String("v".into()));
 }
 
+fn refusal(file: &[u8]) -> String {
+    let mut reader = FileReader::open(file).unwrap();
+    let error = reader.next_key().unwrap_err();
+    format!("{}: {error}", reader.origin())
+}
+
 #[test]
 fn unsupported_format_errors_name_the_version() {
-    let refusal = |file: &[u8]| {
-        let mut reader = FileReader::open(file).unwrap();
-        let error = reader.next_key().unwrap_err();
-        format!("{}: {error}", reader.origin())
-    };
     assert_eq!(
         refusal(include_bytes!("redis-8.8-array.rdb")),
-        "written by Redis 8.8.0 in RDB version 14, key 'scores': the RDB type 28 before byte 92 is not supported"
+        "written by Redis 8.8.0 in RDB version 14, key 'scores': an array (RDB type 28) before byte 92 is not supported"
     );
     assert_eq!(
-        refusal(b"REDIS0015\xfa\x09redis-ver\x068.10.0\xfe\x00"),
-        "written by Redis 8.10.0 in RDB version 15: RDB version 15 is not supported; the latest that can be read is 14 (Redis 8.8)"
+        refusal(b"REDIS0018\xfa\x09redis-ver\x068.14.0\xfe\x00"),
+        "written by Redis 8.14.0 in RDB version 18: RDB version 18 is not supported; the latest that can be read is 17 (Redis 8.12)"
     );
     assert_eq!(
-        refusal(b"VALKEY081\xfa\x0avalkey-ver\x059.2.0\xfe\x00"),
-        "written by Valkey 9.2.0 in RDB version 81: RDB version 81 is not supported; the latest that can be read is 80 (Valkey 9.1)"
+        refusal(b"VALKEY082\xfa\x0avalkey-ver\x059.3.0\xfe\x00"),
+        "written by Valkey 9.3.0 in RDB version 82: RDB version 82 is not supported; the latest that can be read is 81 (Valkey 9.2)"
     );
     assert!(refusal(b"VALKEY080\x17\x01k").contains("RDB type 23"));
     assert!(refusal(b"VALKEY080\xf3").contains("import of slots"));
-    assert!(FileReader::new(&b"REDIS0015"[..]).is_err());
+    assert!(refusal(b"VALKEY081\xf3").contains("import of slots"));
+    assert!(refusal(b"VALKEY081\xf2").contains("replication stream"));
+    assert!(refusal(b"VALKEY081\x18\x01k").contains("a type that Valkey does not have"));
+    assert!(FileReader::new(&b"REDIS0018"[..]).is_err());
+    let compressed = b"VCS\x01\x01\x00\x01\x04\x22\x4d\x18";
+    let error = FileReader::open(&compressed[..]).unwrap_err().to_string();
+    assert!(is_file(compressed) && error.contains("rdbcompression"), "{error}");
 }
 
 #[test]
