@@ -236,6 +236,8 @@ local redis = libraries.redis
 for name, library in pairs(libraries) do
   seen[name] = protect(library)
 end
+-- Valkey's name for the same library.
+seen.server = seen.redis
 local strict = {
   __index = function(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
@@ -277,7 +279,8 @@ local function register(library, register_function)
   local function showing(real)
     return { __index = setmetatable(real, strict), __newindex = refuse, __metatable = false }
   end
-  local view = showing({ redis = setmetatable({}, showing(api)) })
+  local small = setmetatable({}, showing(api))
+  local view = showing({ redis = small, server = small })
   setfenv(library, setmetatable({}, view))
   local is_ok, err = xpcall(function()
     library()

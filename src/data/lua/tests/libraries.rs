@@ -48,6 +48,16 @@ fn a_library_that_exceeds_a_limit_changes_nothing() {
 }
 
 #[test]
+fn server_is_another_name_of_the_redis_library() {
+    let mut env = Harness::new();
+    let code =
+        "server.register_function('add', function(keys) return server.call('incr', keys[1]) end)";
+    assert_eq!(env.load("a", code), "a");
+    assert_eq!(env.line("fcall add 1 k"), ":1");
+    assert_eq!(env.eval("return {server == redis, server.call('incr', KEYS[1])}"), "[:1 :2]");
+}
+
+#[test]
 fn local_variables_last_until_the_library_is_loaded_again() {
     let mut env = Harness::new();
     for _ in 0..2 {
