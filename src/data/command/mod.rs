@@ -223,6 +223,9 @@ impl Command {
             {
                 Level::V0_3
             }
+            Self::Stream(
+                StreamCommand::Add { trim: Some(trim), .. } | StreamCommand::Trim { trim, .. },
+            ) if trim.involves_groups() => Level::V0_9,
             Self::Claim(ClaimCommand::Patch { .. }) => Level::V0_4,
             Self::Publish(_) | Self::Claim(_) => Level::V0_3,
             Self::String(_)

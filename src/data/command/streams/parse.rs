@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::stream::{After, StreamCommand, Trim, TrimRule};
+use super::removal::References;
+use super::stream::{After, StreamCommand, Trim, TrimMode, TrimRule};
 use super::stream_id::{NewId, StreamId};
 use crate::command::Command;
 use crate::command::arguments::{Arguments, parse_integer};
@@ -74,11 +75,18 @@ struct TrimOptions {
     kept: Option<TrimRule>,
     is_rough: bool,
     limit: Option<u64>,
+    references: Option<References>,
 }
 
 impl TrimOptions {
     /// Consumes a trimming option. Returns `false` if the next argument is not one.
     fn take(&mut self, arguments: &mut Arguments<'_>) -> Result<bool, Error> {
+        if self.references.is_none()
+            && let Some(references) = References::take(arguments)
+        {
+            self.references = Some(references);
+            return Ok(true);
+        }
         if arguments.len() < 2 {
             return Ok(false);
         }
@@ -113,7 +121,7 @@ impl TrimOptions {
     }
 
     fn trim(self) -> Result<Option<Trim>, Error> {
-        let Self { kept, is_rough, limit } = self;
+        let Self { kept, is_rough, limit, references } = self;
         if kept.is_none() && limit.is_some_and(|limit| limit > 0) {
             return Err(Error::text(
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
@@ -125,7 +133,13 @@ impl TrimOptions {
             ));
         }
         let limit = limit.unwrap_or(if is_rough { TRIM_LIMIT_DEFAULT } else { 0 });
-        Ok(kept.map(|kept| Trim { kept, is_rough, limit }))
+        let mode = match references.unwrap_or(References::Keep) {
+            References::Keep if is_rough => TrimMode::WholeBlocks,
+            References::Keep => TrimMode::Exact,
+            References::Delete => TrimMode::DeleteReferences,
+            References::Respect => TrimMode::OnlyAcknowledged,
+        };
+        Ok(kept.map(|kept| Trim { kept, mode, limit }))
     }
 }
 

@@ -23,6 +23,17 @@ pub enum References {
     Respect,
 }
 
+impl References {
+    /// Consumes the next argument if it is one of the three options.
+    pub(super) fn take(arguments: &mut Arguments<'_>) -> Option<Self> {
+        arguments.one_of([
+            ("keepref", Self::Keep),
+            ("delref", Self::Delete),
+            ("acked", Self::Respect),
+        ])
+    }
+}
+
 /// Removes stream entries, with control over consumer group references.
 ///
 /// ```text
@@ -63,13 +74,8 @@ fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             ids = counted_ids(arguments)?;
             continue;
         }
-        let options = [
-            ("keepref", References::Keep),
-            ("delref", References::Delete),
-            ("acked", References::Respect),
-        ];
-        let option = options.into_iter().find(|(word, _)| arguments.keyword(word));
-        references = Some(option.filter(|_| references.is_none()).ok_or(Error::Syntax)?.1);
+        let option = References::take(arguments).filter(|_| references.is_none());
+        references = Some(option.ok_or(Error::Syntax)?);
     }
     if ids.is_empty() {
         return Err(Error::text("ERR IDS option is required"));

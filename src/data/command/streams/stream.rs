@@ -23,15 +23,40 @@ pub enum TrimRule {
     From(StreamId),
 }
 
+/// Which of the entries beyond a [`TrimRule`] are removed, and what happens to their pending IDs.
+///
+/// In the last two modes, `~` only sets a limit. Source: <https://redis.io/commands/xtrim>, Redis
+/// 8.12.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrimMode {
+    /// All. Their IDs stay pending (`KEEPREF`, the default).
+    Exact,
+    /// Only whole blocks (`~`). Their IDs stay pending.
+    WholeBlocks,
+    /// All. Their IDs are removed from the pending lists (`DELREF`).
+    DeleteReferences,
+    /// Those that every group has read and acknowledged (`ACKED`). With `MAXLEN`, later entries
+    /// are removed in place of the others.
+    OnlyAcknowledged,
+}
+
 /// The trimming options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trim {
     /// The entries to keep when trimming.
     pub kept: TrimRule,
-    /// Whether the trim is approximate (`~`) and removes only whole blocks.
-    pub is_rough: bool,
+    /// Which of the other entries are removed.
+    pub mode: TrimMode,
     /// The maximum number of entries to remove; 0 for no limit.
     pub limit: u64,
+}
+
+impl Trim {
+    /// Returns `true` if the trim reads or changes the consumer groups.
+    #[must_use]
+    pub const fn involves_groups(self) -> bool {
+        matches!(self.mode, TrimMode::DeleteReferences | TrimMode::OnlyAcknowledged)
+    }
 }
 
 /// The position after which to read.
@@ -51,11 +76,12 @@ pub enum StreamCommand {
     /// Appends an entry.
     ///
     /// ```text
-    /// XADD key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value …]
+    /// XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED]
+    ///     [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value …]
     /// ```
     ///
     /// Reply: the entry's ID; nil if the key is missing and `NOMKSTREAM` is set. Cost: O(1), and
-    /// O(entries removed). Source: <https://redis.io/commands/xadd>, Redis 7.2.
+    /// that of `XTRIM`. Source: <https://redis.io/commands/xadd>, Redis 8.2.
     Add {
         /// The key.
         key: Bytes,
@@ -87,11 +113,12 @@ pub enum StreamCommand {
     /// Removes the oldest entries.
     ///
     /// ```text
-    /// XTRIM key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]
+    /// XTRIM key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]
     /// ```
     ///
-    /// Reply: the number of entries removed. Cost: O(entries removed). Source:
-    /// <https://redis.io/commands/xtrim>, Redis 7.2.
+    /// Reply: the number of entries removed. Cost: O(entries removed); with `DELREF` or `ACKED`,
+    /// O(groups × (entries removed + pending)). Source: <https://redis.io/commands/xtrim>, Redis
+    /// 8.2.
     Trim {
         /// The key.
         key: Bytes,

@@ -19,8 +19,11 @@ impl Reader<'_> {
         match command {
             StreamCommand::Add { key, trim: Some(trim), .. }
             | StreamCommand::Trim { key, trim } => {
-                let trimmed = stream(key).map_or(0, |stream| stream.count_trimmed(*trim));
-                (trimmed / COMPARES_PER_UNIT).saturating_add(1)
+                let effort = |stream: &Stream| match trim.involves_groups() {
+                    true => stream.count_visited(*trim).saturating_mul(stream.groups.len() + 1),
+                    false => stream.count_trimmed(*trim) / COMPARES_PER_UNIT,
+                };
+                stream(key).map_or(0, effort).saturating_add(1)
             }
             StreamCommand::Delete { ids, .. } => ids.len(),
             StreamCommand::Remove(removal) => {

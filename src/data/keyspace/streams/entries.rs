@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::entry_block::{Block, ENTRIES_MAX, EntryPosition};
 use super::group::Groups;
-use crate::command::stream::{Trim, TrimRule};
+use crate::command::stream::{Trim, TrimMode, TrimRule};
 use crate::command::{Reply, StreamId};
 use crate::keyspace::collections::chunks::Chunks;
 use crate::keyspace::cost::footprint::{BLOCK_COST, cost_of};
@@ -208,6 +208,9 @@ impl Stream {
 
     /// Removes the oldest entries. Returns their count and the removed blocks, to be freed later.
     pub(crate) fn trim(&mut self, trim: Trim) -> (usize, Option<Self>) {
+        if trim.involves_groups() {
+            return (self.trim_with_groups(trim), None);
+        }
         let limit = usize::try_from(trim.limit).ok().filter(|limit| *limit > 0);
         let mut full_blocks = 0;
         let mut removed = 0;
@@ -229,7 +232,7 @@ impl Stream {
                 },
             };
             if excess < entries || remaining == 0 {
-                partial = if trim.is_rough { 0 } else { excess };
+                partial = if trim.mode == TrimMode::WholeBlocks { 0 } else { excess };
                 break;
             }
             self.empty_blocks -= usize::from(entries == 0);

@@ -7,6 +7,7 @@ pub(super) mod effort;
 pub(super) mod entries;
 pub(super) mod entry_block;
 pub(super) mod group;
+mod group_trim;
 pub(super) mod info;
 pub(super) mod lag;
 pub(super) mod read_group;

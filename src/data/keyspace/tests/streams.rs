@@ -13,7 +13,7 @@ use quorate_base::time::UnixOffset;
 use super::bound::Log;
 use super::snapshot::{chunks, restore};
 use crate::command::entry::Binding;
-use crate::command::stream::{Trim, TrimRule};
+use crate::command::stream::{Trim, TrimMode, TrimRule};
 use crate::command::{Action, Command, Operation, Reply, Request, StreamId};
 use crate::keyspace::Outcome;
 use crate::keyspace::snapshot::{Item, Kind};
@@ -100,7 +100,7 @@ proptest! {
                 }
                 Step::Remove(..) => assert!(!Arc::make_mut(&mut stream).remove(id(1))),
                 Step::Trim(kept) => {
-                    let trim = Trim { kept, is_rough: false, limit: 0 };
+                    let trim = Trim { kept, mode: TrimMode::Exact, limit: 0 };
                     let removed = match kept {
                         TrimRule::Newest(max_len) => model.len().saturating_sub(usize::try_from(max_len).unwrap()),
                         TrimRule::From(first) => model.partition_point(|(id, _)| *id < first),
