@@ -6,10 +6,9 @@ import math
 import random
 import re
 import subprocess
-import urllib.request
 
 from clients import Client
-from servers import QUORATE, quorate, redis, until
+from servers import QUORATE, quorate, redis, request, until
 
 UNITS = {"m": 1, "km": 1000, "ft": 0.3048, "mi": 1609.34}
 LATITUDE_MAX = 85.05112878
@@ -270,9 +269,7 @@ def bridge(rng, count, known):
         node = nodes.serve(
             QUORATE, "follow", f"redis://127.0.0.1:{server.port}", "--secret-file", nodes.folder / "secret"
         )
-        until(
-            "the bridge to follow", lambda: urllib.request.urlopen(f"{node.url}/follow").read().startswith(b"following")
-        )
+        until("the bridge to follow", lambda: request(f"{node.url}/follow").startswith("following"))
         pair = Pair(node, server)
         pair.theirs.many(mixed(rng, count, known))
         # This fails if the cluster has refused a command.

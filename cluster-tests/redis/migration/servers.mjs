@@ -23,15 +23,16 @@ export async function redis(words = [], port = undefined) {
 export async function node(words, seed) {
   const server = await startNode([...words, "--secret-file", secret, ...(seed ? ["--seed", seed.address] : [])]);
   const { http } = server;
-  const get = (path) => fetch(`http://${http}/${path}`);
+  /** What `quorate follow FLAGS` prints. */
+  const follow = (...flags) =>
+    new Promise((resolve, reject) =>
+      execFile(QUORATE, ["follow", "--http", http, ...flags], (error, out) => (error ? reject(error) : resolve(out))),
+    );
   return Object.assign(server, {
     client: connect(server.port),
-    /** What `quorate follow FLAGS` prints. */
-    follow: (...flags) =>
-      new Promise((resolve, reject) =>
-        execFile(QUORATE, ["follow", "--http", http, ...flags], (error, out) => (error ? reject(error) : resolve(out))),
-      ),
-    reaches: (stage) => until(async () => (await (await get("follow")).text()).startsWith(stage)),
-    hasVoters: (count) => until(async () => (await (await get("status")).json()).voters.length === count),
+    follow,
+    reaches: (stage) => until(async () => (await follow()).startsWith(stage), { everyMs: 100 }),
+    hasVoters: (count) =>
+      until(async () => (await (await fetch(`http://${http}/status`)).json()).voters.length === count),
   });
 }
