@@ -137,7 +137,7 @@ impl Keyspace {
             return Excerpt { last_epoch, ..Excerpt::default() };
         };
         let values = self.bound.owners_of(id).flat_map(|owner| {
-            let paths = self.bound.for_owner(owner).into_iter().flatten();
+            let paths = self.bound.for_owner(owner);
             paths.filter_map(move |path| {
                 Some(((owner, path.clone()), self.bound_value(owner, path)?))
             })
@@ -203,8 +203,8 @@ impl Keyspace {
     /// time. Cost: O(bound values).
     pub(super) fn touch_bound_deadlines(&mut self) {
         let Some(mut touched) = self.bound.touched.take() else { return };
-        for (owner, paths) in self.bound.owners() {
-            let timed = paths.iter().filter(|path| {
+        for (owner, paths) in self.bound.owners().iter() {
+            let timed = paths.keys().filter(|path| {
                 matches!(
                     self.bound_value(*owner, path),
                     Some(TakenWhat::Key { deadline: Some(_), .. } | TakenWhat::TimedField { .. })

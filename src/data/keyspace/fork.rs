@@ -8,12 +8,12 @@ use std::sync::Arc;
 use super::follow::Recording;
 use super::notifications::Notifications;
 use super::records::deferred_drop::Removed;
-use super::records::shards::Database;
 use super::{Changes, Grown, Keyspace};
 
 impl Keyspace {
-    /// Returns a copy-on-write clone. Cost: O(shards + sessions + waits + owners). While both
-    /// exist, the first write to each shard or collection copies part of it.
+    /// Returns a copy-on-write clone. Cost: O(shards + sessions), and a pointer for every hundred
+    /// waits or owners. While both exist, the first write to each shard, collection or index copies
+    /// part of it.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
@@ -49,21 +49,11 @@ impl Keyspace {
         }
     }
 
-    /// Drops the data shared with a fork, so that the fork can write without copying. Afterwards
+    /// Drops the shards shared with a fork, so that the fork can write without copying. Afterwards
     /// `self` is only fit to be dropped, which may be slow.
     pub fn unshare(&mut self) {
-        self.databases.iter_mut().for_each(Database::unshare);
-    }
-}
-
-impl Database {
-    fn unshare(&mut self) {
-        self.shards.retain(|shard| Arc::strong_count(shard) == 1);
-        if Arc::strong_count(&self.deadlines) > 1 {
-            self.deadlines = Arc::default();
-        }
-        if Arc::strong_count(&self.due_fields) > 1 {
-            self.due_fields = Arc::default();
+        for database in &mut self.databases {
+            database.shards.retain(|shard| Arc::strong_count(shard) == 1);
         }
     }
 }

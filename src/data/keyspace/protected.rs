@@ -190,8 +190,9 @@ impl Keyspace {
     /// Returns `true` if a Colyseus process with an embedded node is running.
     fn has_colyseus(&self) -> bool {
         let tables = ["roomcount", "roomcaches", "colyseus:processes"].into_iter();
-        let mut stakes = tables.filter_map(|key| self.bound.for_key(0, key.as_bytes())).flatten();
-        stakes.any(|(_, stake)| stake.owners().any(|owner| owner.client == 0))
+        let stakes = tables.filter_map(|key| self.bound.for_key(0, key.as_bytes()));
+        let mut stakes = stakes.flat_map(|stakes| stakes.values());
+        stakes.any(|stake| stake.owners().any(|owner| owner.client == 0))
     }
 
     /// Returns `true` if a flush has any keys to keep. Cost: O(bound keys).

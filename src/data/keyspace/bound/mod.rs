@@ -39,7 +39,7 @@ impl Keyspace {
     pub fn bound_by(&self, session: SessionId) -> Vec<(Owner, Vec<Taken>)> {
         let owners = self.bound.owners_of(session);
         let owned = owners.map(|owner| {
-            let paths = self.bound.for_owner(owner).into_iter().flatten();
+            let paths = self.bound.for_owner(owner);
             (owner, paths.filter_map(|path| self.describe_stake(owner, path)).collect::<Vec<_>>())
         });
         owned.filter(|(_, items)| !items.is_empty()).collect()
@@ -55,7 +55,7 @@ impl Keyspace {
     #[must_use]
     pub fn bound_counts(&self) -> BTreeMap<SessionId, usize> {
         let mut counts = BTreeMap::new();
-        for (owner, paths) in self.bound.owners() {
+        for (owner, paths) in self.bound.owners().iter() {
             let count: &mut usize = counts.entry(owner.session).or_default();
             *count = count.saturating_add(paths.len());
         }
@@ -66,7 +66,7 @@ impl Keyspace {
     /// key is bound. Cost: O(bound values in the key).
     #[must_use]
     pub fn owners(&self, database: u8, key: &[u8]) -> Vec<(Option<Bytes>, Vec<Owner>)> {
-        let stakes = self.bound.for_key(database, key).into_iter().flatten();
+        let stakes = self.bound.for_key(database, key).into_iter().flat_map(Stakes::iter);
         stakes.map(|(element, stake)| (element.clone(), stake.owners().collect())).collect()
     }
 
@@ -97,7 +97,7 @@ impl Keyspace {
 
     /// Removes all state bound to `owner` and returns the number of values.
     fn release(&mut self, owner: Owner, effects: &mut Effects) -> usize {
-        let paths: Vec<_> = self.bound.for_owner(owner).into_iter().flatten().cloned().collect();
+        let paths: Vec<_> = self.bound.for_owner(owner).cloned().collect();
         let mut items = Vec::with_capacity(paths.len());
         for path in paths {
             let item = self.describe_stake(owner, &path);

@@ -8,7 +8,7 @@
 //! one comparison. The price is that the elements of a list cannot be bound, and that `SWAPDB` and
 //! `FLUSHDB` walk the bound values.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::entry::DATABASES;
 use crate::keyspace::Owner;
+use crate::keyspace::collections::sorted_map::SortedMap;
 use crate::keyspace::cost::footprint::{STAKE_COST, cost_of};
 use crate::keyspace::records::shards::{SHARDS, shard_of};
 
@@ -62,7 +63,10 @@ impl Stake {
 }
 
 /// The stakes of one key, by element.
-pub(crate) type Stakes = BTreeMap<Option<Bytes>, Stake>;
+pub(crate) type Stakes = SortedMap<Option<Bytes>, Stake>;
+
+/// The values of one owner.
+pub(crate) type Paths = SortedMap<ValuePath>;
 
 /// The stakes of one shard, by key.
 pub(crate) type StakeShard = BTreeMap<Bytes, Arc<Stakes>>;
@@ -74,7 +78,7 @@ pub(crate) type DatabaseStakes = Vec<Arc<StakeShard>>;
 pub(crate) struct StakeTable {
     databases: Vec<DatabaseStakes>,
     /// The index from owners to their values. Invariant: no set is empty.
-    owners: OrdMap<Owner, Arc<BTreeSet<ValuePath>>>,
+    owners: SortedMap<Owner, Paths>,
     /// The total size of the entries in `owners`.
     footprint: u64,
     /// The values that the current entry may have changed for an owner, if changes are being
@@ -85,7 +89,7 @@ pub(crate) struct StakeTable {
 impl Default for StakeTable {
     fn default() -> Self {
         let databases = (0..DATABASES).map(|_| DatabaseStakes::default()).collect();
-        Self { databases, owners: OrdMap::new(), footprint: 0, touched: None }
+        Self { databases, owners: SortedMap::default(), footprint: 0, touched: None }
     }
 }
 
@@ -177,8 +181,8 @@ impl StakeTable {
 
     fn touch_databases(&mut self, databases: &[u8]) {
         let Some(touched) = &mut self.touched else { return };
-        for (owner, paths) in &self.owners {
-            let paths = paths.iter().filter(|path| databases.contains(&path.database));
+        for (owner, paths) in self.owners.iter() {
+            let paths = paths.keys().filter(|path| databases.contains(&path.database));
             touched.extend(paths.map(|path| (*owner, path.clone())));
         }
     }
@@ -215,7 +219,7 @@ impl StakeTable {
             return None;
         }
         let (key, stakes) = Arc::make_mut(shard).remove_entry(key)?;
-        for (element, stake) in &*stakes {
+        for (element, stake) in stakes.iter() {
             let path = ValuePath { database, key: key.clone(), element: element.clone() };
             stake.owners().for_each(|owner| self.remove_from_index(owner, &path));
         }
@@ -224,7 +228,7 @@ impl StakeTable {
 
     /// Attaches detached stakes to a key that has none.
     pub(crate) fn attach(&mut self, database: u8, key: &Bytes, stakes: Arc<Stakes>) {
-        for (element, stake) in &*stakes {
+        for (element, stake) in stakes.iter() {
             let path = ValuePath { database, key: key.clone(), element: element.clone() };
             for owner in stake.owners() {
                 self.add_to_index(owner, &path);
@@ -244,12 +248,7 @@ impl StakeTable {
             *shards = DatabaseStakes::default();
         }
         self.touch_databases(&[database]);
-        self.owners.retain(|_, paths| {
-            let removed = paths.iter().filter(|path| path.database == database);
-            self.footprint -= removed.map(ValuePath::footprint).sum::<u64>();
-            Arc::make_mut(paths).retain(|path| path.database != database);
-            !paths.is_empty()
-        });
+        self.renumber(&|number| (number != database).then_some(number));
     }
 
     /// Swaps the stakes of two databases. Cost: O(stakes in all databases).
@@ -259,32 +258,43 @@ impl StakeTable {
         }
         self.databases.swap(usize::from(one), usize::from(other));
         self.touch_databases(&[one, other]);
-        for paths in self.owners.values_mut().map(Arc::make_mut) {
-            let moved = std::mem::take(paths).into_iter().map(|mut path| {
-                match path.database {
-                    database if database == one => path.database = other,
-                    database if database == other => path.database = one,
-                    _ => {}
-                }
-                path
-            });
-            *paths = moved.collect();
-        }
+        self.renumber(&|number| match number {
+            _ if number == one => Some(other),
+            _ if number == other => Some(one),
+            _ => Some(number),
+        });
         self.touch_databases(&[one, other]);
     }
 
-    pub(crate) fn for_owner(&self, owner: Owner) -> Option<&BTreeSet<ValuePath>> {
-        self.owners.get(&owner).map(|paths| &**paths)
+    /// Changes the database of each path in the index, or removes the path for `None`.
+    fn renumber(&mut self, new_number: &dyn Fn(u8) -> Option<u8>) {
+        for (owner, paths) in std::mem::take(&mut self.owners).iter() {
+            for path in paths.keys() {
+                let Some(database) = new_number(path.database) else {
+                    self.footprint -= path.footprint();
+                    continue;
+                };
+                let path = ValuePath { database, ..path.clone() };
+                self.owners.get_or_default(*owner).insert(path, ());
+            }
+        }
+    }
+
+    pub(crate) fn for_owner(&self, owner: Owner) -> impl Iterator<Item = &ValuePath> {
+        self.owners.get(&owner).into_iter().flat_map(Paths::keys)
+    }
+
+    pub(crate) fn count_for(&self, owner: Owner) -> Option<usize> {
+        self.owners.get(&owner).map(Paths::len)
     }
 
     /// Returns the owners within a session, ordered by client.
     pub(crate) fn owners_of(&self, session: SessionId) -> impl Iterator<Item = Owner> {
-        let first = Owner { session, client: 0 };
-        let last = Owner { session, client: u64::MAX };
-        self.owners.range(first..=last).map(|(owner, _)| *owner)
+        let from = self.owners.iter_from(Owner { session, client: 0 }).map(|(owner, _)| *owner);
+        from.take_while(move |owner| owner.session == session)
     }
 
-    pub(crate) fn owners(&self) -> &OrdMap<Owner, Arc<BTreeSet<ValuePath>>> {
+    pub(crate) fn owners(&self) -> &SortedMap<Owner, Paths> {
         &self.owners
     }
 
@@ -293,7 +303,7 @@ impl StakeTable {
         self.get(path)?;
         let shard = self.shard(path.database, &path.key)?;
         let stakes = Arc::make_mut(shard.get_mut(&path.key)?);
-        let stake = stakes.remove(&path.element);
+        let stake = stakes.remove(&path.element).map(|(_, stake)| stake);
         if stakes.is_empty() {
             shard.remove(&path.key);
         }
@@ -302,15 +312,15 @@ impl StakeTable {
 
     fn add_to_index(&mut self, owner: Owner, path: &ValuePath) {
         self.touch(owner, path);
-        if Arc::make_mut(self.owners.entry(owner).or_default()).insert(path.clone()) {
+        if self.owners.get_or_default(owner).insert(path.clone(), ()).is_none() {
             self.footprint += path.footprint();
         }
     }
 
     fn remove_from_index(&mut self, owner: Owner, path: &ValuePath) {
         self.touch(owner, path);
-        if let Some(paths) = self.owners.get_mut(&owner).map(Arc::make_mut) {
-            if paths.remove(path) {
+        if let Some(paths) = self.owners.get_mut(&owner) {
+            if paths.remove(path).is_some() {
                 self.footprint -= path.footprint();
             }
             if paths.is_empty() {

@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use super::capacity::growth;
+
 /// Maximum elements per chunk. Trades the cost of copying a chunk against that of the chunk list.
 const CHUNK_LEN: usize = 512;
 
@@ -274,11 +276,9 @@ impl<T: Clone> Chunks<T> {
     }
 }
 
-/// Grows a chunk by half, up to [`CHUNK_LEN`]. Doubling would waste memory on small collections.
 fn reserve_one<T>(chunk: &mut Chunk<T>) {
-    let len = chunk.len();
-    if len == chunk.capacity() {
-        chunk.reserve_exact((len / 2).min(CHUNK_LEN.saturating_sub(len)).max(1));
+    if chunk.len() == chunk.capacity() {
+        chunk.reserve_exact(growth::<T>(chunk.len(), CHUNK_LEN));
     }
 }
 

@@ -1,5 +1,6 @@
 //! The data structures behind all value types, and ways to sample and scan them.
 
+pub(super) mod capacity;
 pub(super) mod chunks;
 pub(super) mod index;
 pub(super) mod rank_tree;

@@ -4,7 +4,9 @@
 //! branch is empty; all leaves have the same depth; each branch stores the count and the first item
 //! of its subtree.
 
-use std::sync::Arc;
+use triomphe::Arc;
+
+use super::capacity::reserve_one;
 
 /// Maximum items per leaf. Trades the cost of a change against the depth of the tree.
 const LEAF_MAX: usize = 256;
@@ -31,13 +33,13 @@ impl<T> Default for RankTree<T> {
     }
 }
 
-impl<T: Copy> Branch<T> {
+impl<T: Clone> Branch<T> {
     fn new(node: RankTree<T>) -> Option<Self> {
-        Some(Self { first: node.first()?, len: node.len(), node: Arc::new(node) })
+        Some(Self { first: node.first()?.clone(), len: node.len(), node: Arc::new(node) })
     }
 }
 
-impl<T: Copy> RankTree<T> {
+impl<T: Clone> RankTree<T> {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Leaf(items) => items.len(),
@@ -45,10 +47,10 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    fn first(&self) -> Option<T> {
+    pub(crate) fn first(&self) -> Option<&T> {
         match self {
-            Self::Leaf(items) => items.first().copied(),
-            Self::Inner(branches) => branches.first().map(|branch| branch.first),
+            Self::Leaf(items) => items.first(),
+            Self::Inner(branches) => branches.first().map(|branch| &branch.first),
         }
     }
 
@@ -86,7 +88,11 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    pub(crate) fn iter_from(&self, mut rank: usize) -> impl Iterator<Item = T> {
+    pub(crate) fn iter_from(&self, rank: usize) -> impl Iterator<Item = T> {
+        self.items_from(rank).cloned()
+    }
+
+    pub(crate) fn items_from(&self, mut rank: usize) -> impl Iterator<Item = &T> {
         let mut rest = &[][..];
         std::iter::from_fn(move || {
             if rest.is_empty() {
@@ -96,7 +102,7 @@ impl<T: Copy> RankTree<T> {
             }
             let (first, tail) = rest.split_first()?;
             rest = tail;
-            Some(*first)
+            Some(first)
         })
     }
 
@@ -120,6 +126,7 @@ impl<T: Copy> RankTree<T> {
                 // Split at the end when appending, so that ascending inserts leave full leaves.
                 let half = if rank >= LEAF_MAX { LEAF_MAX } else { LEAF_MAX / 2 };
                 let mut right = Self::Leaf(items.split_off(half));
+                items.shrink_to_fit();
                 let (node, rank) =
                     if rank < half { (self, rank) } else { (&mut right, rank - half) };
                 node.insert_within(rank, item);
@@ -131,7 +138,7 @@ impl<T: Copy> RankTree<T> {
                 let branch = branches.get_mut(number)?;
                 let node = Arc::make_mut(&mut branch.node);
                 let right = node.insert_within(offset, item).and_then(Branch::new);
-                branch.first = node.first()?;
+                branch.first = node.first()?.clone();
                 branch.len = branch.len + 1 - right.as_ref().map_or(0, |right| right.len);
                 let right = right?;
                 reserve_one(branches, FANOUT + 1);
@@ -166,7 +173,7 @@ impl<T: Copy> RankTree<T> {
         branch.len -= 1;
         match node.first() {
             Some(first) => {
-                branch.first = first;
+                branch.first = first.clone();
                 merge_if_small(branches, number);
             }
             None => drop(branches.remove(number)),
@@ -185,10 +192,10 @@ impl<T: Copy> RankTree<T> {
                 if let Some((number, offset)) = locate(branches, rank, 0)
                     && let Some(branch) = branches.get_mut(number)
                 {
-                    Arc::make_mut(&mut branch.node).replace(offset, item);
                     if offset == 0 {
-                        branch.first = item;
+                        branch.first = item.clone();
                     }
+                    Arc::make_mut(&mut branch.node).replace(offset, item);
                 }
             }
         }
@@ -227,7 +234,7 @@ fn locate<T>(branches: &[Branch<T>], mut rank: usize, end: usize) -> Option<(usi
 }
 
 /// Merges a branch below 1/4 occupancy with a neighbour, if together they fill at most 3/4.
-fn merge_if_small<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
+fn merge_if_small<T: Clone>(branches: &mut Vec<Branch<T>>, number: usize) {
     let fill = |number: usize| branches.get(number).map(|branch| branch.node.occupancy());
     if fill(number).is_none_or(|fill| fill >= 16) {
         return;
@@ -239,14 +246,6 @@ fn merge_if_small<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
     if let Some(branch) = branches.get_mut(left) {
         branch.len += right.len;
         Arc::make_mut(&mut branch.node).append(Arc::unwrap_or_clone(right.node));
-    }
-}
-
-/// Grows a full vector by half, up to `max` items.
-fn reserve_one<T>(items: &mut Vec<T>, max: usize) {
-    let len = items.len();
-    if len == items.capacity() {
-        items.reserve_exact((len / 2).min(max.saturating_sub(len)).max(1));
     }
 }
 
@@ -290,7 +289,7 @@ mod tests {
         assert!(branches.len() <= FANOUT && branches.len() > usize::from(is_root));
         let depths = branches.iter().map(|branch| {
             assert!(branch.len > 0 && branch.len == branch.node.len());
-            assert_eq!(Some(branch.first), branch.node.first());
+            assert_eq!(Some(&branch.first), branch.node.first());
             check_node(&branch.node, false)
         });
         let depths: Vec<_> = depths.collect();

@@ -10,9 +10,9 @@
 use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 
 use bytes::Bytes;
+use triomphe::Arc;
 
 /// Maximum length stored inline, chosen so that a `Text` takes 24 bytes.
 const INLINE_MAX: usize = 22;
@@ -37,6 +37,13 @@ enum Repr {
 }
 
 impl Text {
+    /// Returns the text if it is short enough to need no allocation.
+    pub(crate) fn inline(bytes: &[u8]) -> Option<Self> {
+        let mut inline = [0; INLINE_MAX];
+        inline.get_mut(..bytes.len())?.copy_from_slice(bytes);
+        Some(Self(Repr::Inline { len: u8::try_from(bytes.len()).ok()?, bytes: inline }))
+    }
+
     /// Returns the contents as `Bytes`, copying them unless they are long.
     pub(crate) fn bytes(&self) -> Bytes {
         if let Repr::Long(bytes) = &self.0 {
@@ -54,10 +61,8 @@ impl Text {
 
 impl From<&[u8]> for Text {
     fn from(bytes: &[u8]) -> Self {
-        let mut inline = [0; INLINE_MAX];
-        if let (Ok(len), Some(part)) = (u8::try_from(bytes.len()), inline.get_mut(..bytes.len())) {
-            part.copy_from_slice(bytes);
-            return Self(Repr::Inline { len, bytes: inline });
+        if let Some(text) = Self::inline(bytes) {
+            return text;
         }
         if bytes.len() < LONG_MIN {
             return Self(Repr::Short(bytes.into()));

@@ -53,9 +53,7 @@ impl Keyspace {
 
     fn effort_of_end(&self, session: SessionId) -> usize {
         let owners = self.bound.owners_of(session);
-        owners
-            .filter_map(|owner| Some(self.bound.for_owner(owner)?.len()))
-            .fold(1, usize::saturating_add)
+        owners.filter_map(|owner| self.bound.count_for(owner)).fold(1, usize::saturating_add)
     }
 
     /// Like [`Self::effort`], for the requests of a session.
@@ -120,7 +118,7 @@ impl Reader<'_> {
             }
             Command::Bound(BoundCommand::Release { client }) => {
                 let owner = crate::keyspace::Owner { session, client: *client };
-                self.keyspace.bound.for_owner(owner).map_or(1, BTreeSet::len)
+                self.keyspace.bound.count_for(owner).unwrap_or(1)
             }
             Command::Claim(ClaimCommand::Patch { delta, .. }) => {
                 usize::try_from(delta.state_len()).unwrap_or(usize::MAX) / PAGE_SIZE + 1

@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use quorate_base::codec;
 use quorate_base::ordered::OrdSet;
-use quorate_base::time::Timestamp;
 
 use crate::command::entry::Binding;
 use crate::command::eviction::{Criterion, EvictionPolicy, Victim};
@@ -15,7 +14,6 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::cost::footprint::KEY_COST;
 use crate::keyspace::cost::growth::Growth;
-use crate::keyspace::expiry::deadline::Deadline;
 use crate::keyspace::random::Random;
 use crate::keyspace::records::access::Reader;
 use crate::keyspace::records::shards::Database;
@@ -45,8 +43,7 @@ fn iter_from_random(db: &Database, rng_seed: u64) -> impl Iterator<Item = (&Text
 
 /// Returns the keys with monotonic deadlines and those with Unix deadlines, each earliest first.
 fn by_deadline(db: &Database) -> [impl Iterator<Item = (&Text, &Record)>; 2] {
-    let first_unix = (Deadline::Unix(Timestamp::ZERO), Text::default());
-    let kinds = [db.deadlines.range(..&first_unix), db.deadlines.range(&first_unix..)];
+    let kinds = db.deadlines.by_kind();
     kinds.map(move |kind| kind.filter_map(move |(_, key)| Some((key, db.get(key)?))))
 }
 

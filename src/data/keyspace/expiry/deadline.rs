@@ -4,8 +4,6 @@
 //! records its offset from Unix time. Invariant: a key keeps the kind of deadline that it was
 //! given, so a correction of Unix time moves only absolute deadlines.
 
-use std::time::Duration;
-
 use quorate_base::time::{Timestamp, UnixOffset};
 
 use crate::command::expire::Expiry;
@@ -74,12 +72,6 @@ impl Clocks {
                 Deadline::Steady(at) => at <= self.steady,
                 Deadline::Unix(at) => at <= self.to_unix(self.steady),
             }
-    }
-
-    /// Returns the lowest deadline of each kind that is still in the future.
-    pub(crate) fn first_to_pass(self) -> (Deadline, Deadline) {
-        let next = |at: Timestamp| at.saturating_add(Duration::from_millis(1));
-        (Deadline::Steady(next(self.steady)), Deadline::Unix(next(self.to_unix(self.steady))))
     }
 
     pub(crate) fn deadline(self, expiry: Expiry) -> Deadline {

@@ -2,4 +2,5 @@
 
 pub(super) mod deadline;
 pub(super) mod expire;
+pub(super) mod index;
 pub(super) mod sweep;

@@ -13,7 +13,6 @@ use quorate_base::time::{Timestamp, UnixOffset};
 use super::deadline::{Clocks, Deadline};
 use crate::command::entry::DATABASES;
 use crate::keyspace::collections::text::Text;
-use crate::keyspace::records::shards::Database;
 use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::{Keyspace, What};
 
@@ -33,9 +32,9 @@ impl Keyspace {
         if self.is_replica() {
             return claims;
         }
-        let keys = self.databases.iter().flat_map(Database::first_due);
-        let fields = self.databases.iter().flat_map(Database::first_due_fields);
-        keys.chain(fields).map(|(deadline, _)| self.clocks().due(*deadline)).chain(claims).min()
+        let keys = self.databases.iter().flat_map(|db| db.deadlines.first());
+        let fields = self.databases.iter().flat_map(|db| db.due_fields.first());
+        keys.chain(fields).map(|(deadline, _)| self.clocks().due(deadline)).chain(claims).min()
     }
 
     /// Returns Unix time minus the replicated clock, once an entry has set it.
@@ -76,14 +75,14 @@ impl Keyspace {
     /// Returns the item that expired first, if any.
     fn next_due(&self) -> Option<ExpiredItem> {
         let clocks = self.clocks();
-        let is_due = |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
+        let is_due = |(deadline, _): &(Deadline, &Text)| clocks.has_passed(*deadline);
         // Skip databases without deadlines early, since this runs for every entry.
         let databases = (0..DATABASES).zip(&self.databases).filter(|(_, it)| it.has_deadlines());
         let due = databases.flat_map(|(number, database)| {
-            let keys = database.first_due().map(|due| (due, false));
-            let fields = database.first_due_fields().map(|due| (due, true));
+            let keys = database.deadlines.first().map(|due| (due, false));
+            let fields = database.due_fields.first().map(|due| (due, true));
             let all = keys.chain(fields).filter(move |(due, _)| is_due(due));
-            all.map(move |((at, key), is_field)| (clocks.due(*at), number, is_field, key))
+            all.map(move |((at, key), is_field)| (clocks.due(at), number, is_field, key))
         });
         let first = due.min_by_key(|(at, number, is_field, _)| (*at, *number, *is_field));
         first.map(|(_, number, is_field, key)| match is_field {
@@ -135,8 +134,8 @@ impl Keyspace {
     /// Returns `true` if `database` has expired fields that are not removed yet.
     pub(in crate::keyspace) fn has_due_fields(&self, database: u8) -> bool {
         let db = self.databases.get(usize::from(database));
-        let mut first = db.into_iter().flat_map(Database::first_due_fields);
-        first.any(|(deadline, _)| self.clocks().has_passed(*deadline))
+        let mut first = db.into_iter().flat_map(|db| db.due_fields.first());
+        first.any(|(deadline, _)| self.clocks().has_passed(deadline))
     }
 
     /// Sets the Unix offset. Ignored while expired items await removal, because a smaller offset

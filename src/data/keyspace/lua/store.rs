@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_base::ordered::OrdMap;
 
 use crate::command::script::ScriptName;
 use crate::keyspace::Keyspace;
+use crate::keyspace::collections::sorted_map::SortedMap;
 
 const SCRIPTS_MAX: usize = 10_000;
 const STORE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -23,7 +23,7 @@ pub(crate) struct ScriptStore(Arc<Inner>);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    bodies: OrdMap<ScriptName, StoredScript>,
+    bodies: SortedMap<ScriptName, StoredScript>,
     evaluated: Queue,
     /// Empty below level 3, where `SCRIPT LOAD` counts as `EVAL`.
     loaded: Queue,
@@ -44,7 +44,7 @@ struct StoredScript {
 #[derive(Clone, Debug, Default)]
 struct Queue {
     /// Script names, oldest first.
-    order: OrdMap<u64, ScriptName>,
+    order: SortedMap<u64, ScriptName>,
     bytes: usize,
 }
 
@@ -107,7 +107,7 @@ impl Inner {
         }
         let is_loaded = is_loaded || before.is_some_and(|before| before.is_loaded);
         let queue = self.queue(is_loaded);
-        let position = queue.order.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
+        let position = queue.order.last_key().map_or(0, |last| last.saturating_add(1));
         queue.bytes = queue.bytes.saturating_add(body.len());
         queue.order.insert(position, name);
         self.bodies
@@ -132,7 +132,7 @@ impl Inner {
     }
 
     fn remove(&mut self, name: ScriptName) -> Option<StoredScript> {
-        let script = self.bodies.remove(&name)?;
+        let (_, script) = self.bodies.remove(&name)?;
         let queue = self.queue(script.is_loaded);
         queue.order.remove(&script.position);
         queue.bytes = queue.bytes.saturating_sub(script.body.len());

@@ -7,10 +7,7 @@
 //! its position.
 
 use std::collections::BTreeSet;
-use std::collections::btree_set::Range;
 use std::sync::Arc;
-
-use quorate_base::time::Timestamp;
 
 use super::type_counts::TypeCounts;
 use super::value::{Record, Value};
@@ -19,15 +16,13 @@ use crate::keyspace::collections::table::Table;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::cost::footprint::Footprint;
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::expiry::index::Deadlines;
 use crate::keyspace::hashes::fields::FirstDue;
 
 pub(crate) const SHARDS: usize = 1024;
 
 /// A subset of a database's records. Copy-on-write per chunk.
 pub(crate) type Shard = Table<Record, Text>;
-
-/// Keys ordered by deadline kind, then by time.
-pub(crate) type Deadlines = BTreeSet<(Deadline, Text)>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
@@ -37,10 +32,10 @@ pub(crate) struct Database {
     pub(crate) type_counts: TypeCounts,
     /// The size of all records. Code that edits a value in place must update it.
     pub(crate) footprint: Footprint,
-    /// Every key that has a deadline. Shared with a fork until one of them changes it.
-    pub(crate) deadlines: Arc<Deadlines>,
+    /// Every key that has a deadline.
+    pub(crate) deadlines: Deadlines,
     /// Every hash whose fields expire, with the earliest of their deadlines of each kind.
-    pub(crate) due_fields: Arc<Deadlines>,
+    pub(crate) due_fields: Deadlines,
     /// The revision of the last `SWAPDB`, which counts as a change to every key.
     pub(crate) swap_revision: u64,
 }
@@ -89,7 +84,7 @@ impl Database {
         let before = old.as_ref().map_or([None; 2], |old| old.value.first_due());
         self.set_first_due(key, before, fields);
         let before = old.as_ref().and_then(Record::deadline);
-        reindex(&mut self.deadlines, key, [before], [deadline]);
+        self.move_deadline(key, before, deadline);
         old
     }
 
@@ -98,14 +93,18 @@ impl Database {
         self.len -= 1;
         self.footprint.change(key, record.footprint(key), 0);
         self.type_counts.remove(record.value.type_name());
-        reindex(&mut self.deadlines, key, [record.deadline()], [None]);
+        self.move_deadline(key, record.deadline(), None);
         self.set_first_due(key, record.value.first_due(), [None; 2]);
         Some(record)
     }
 
     /// Updates `due_fields` after the earliest field deadlines of a hash have changed.
     pub(crate) fn set_first_due(&mut self, key: &[u8], before: FirstDue, after: FirstDue) {
-        reindex(&mut self.due_fields, key, before, after);
+        reindex(&mut self.due_fields, key, [before, after], || shared_name(&self.shards, key));
+    }
+
+    fn move_deadline(&mut self, key: &[u8], before: Option<Deadline>, after: Option<Deadline>) {
+        reindex(&mut self.deadlines, key, [[before], [after]], || shared_name(&self.shards, key));
     }
 
     /// Sets or clears a key's deadline. Returns `true` if the key exists.
@@ -119,28 +118,12 @@ impl Database {
         let after = record.deadline();
         let size_after = record.footprint(key);
         self.footprint.change(key, size_before, size_after);
-        reindex(&mut self.deadlines, key, [before], [after]);
+        self.move_deadline(key, before, after);
         true
     }
 
     pub(crate) fn has_deadlines(&self) -> bool {
         !self.deadlines.is_empty() || !self.due_fields.is_empty()
-    }
-
-    /// Returns the earliest key deadline of each kind.
-    pub(crate) fn first_due(&self) -> impl Iterator<Item = &(Deadline, Text)> {
-        let [mut steady, mut unix] = by_kind(&self.deadlines);
-        steady.next().into_iter().chain(unix.next())
-    }
-
-    /// Returns the earliest field deadline of each kind, with the key of its hash.
-    pub(crate) fn first_due_fields(&self) -> impl Iterator<Item = &(Deadline, Text)> {
-        let [mut steady, mut unix] = by_kind(&self.due_fields);
-        steady.next().into_iter().chain(unix.next())
-    }
-
-    pub(crate) fn expired_count(&self, clocks: Clocks) -> usize {
-        expired_keys(&self.deadlines, clocks).count()
     }
 
     /// Returns the number of unexpired hashes whose fields have all expired.
@@ -152,23 +135,19 @@ impl Database {
                     && !record.deadline().is_some_and(|deadline| clocks.has_passed(deadline))
             })
         };
-        let keys: BTreeSet<_> = expired_keys(&self.due_fields, clocks).filter(is_gone).collect();
+        let keys: BTreeSet<_> = self.due_fields.passed(clocks).filter(is_gone).collect();
         keys.len()
     }
 
     /// Returns `true` if a key or field expires between `earlier` and `later`.
     pub(crate) fn is_overdue(&self, earlier: Clocks, later: Clocks) -> bool {
-        let (steady, unix) = earlier.first_to_pass();
-        let firsts = [&self.deadlines, &self.due_fields].into_iter().flat_map(|set| {
-            let next = |from| set.range((from, Text::default())..).next();
-            [next(steady), next(unix)].into_iter().flatten()
-        });
-        firsts.filter(|(at, _)| !earlier.has_passed(*at)).any(|(at, _)| later.has_passed(*at))
+        let passes = |index: &Deadlines| index.passed_count(earlier) < index.passed_count(later);
+        passes(&self.deadlines) || passes(&self.due_fields)
     }
 
     /// Returns the counts of unexpired keys.
     pub(crate) fn size(&self, clocks: Clocks) -> Size {
-        let due = self.expired_count(clocks);
+        let due = self.deadlines.passed_count(clocks);
         let keys = self.len;
         let expiring = self.deadlines.len();
         let keys = keys.saturating_sub(due).saturating_sub(self.emptied_hash_count(clocks));
@@ -204,32 +183,28 @@ impl Database {
     }
 }
 
+/// Moves `key` in an index. A key that was not listed gets its name from `name`.
 fn reindex<const N: usize>(
-    deadlines: &mut Arc<Deadlines>,
+    index: &mut Deadlines,
     key: &[u8],
-    before: [Option<Deadline>; N],
-    after: [Option<Deadline>; N],
+    [before, after]: [[Option<Deadline>; N]; 2],
+    name: impl Fn() -> Text,
 ) {
-    if before == after {
-        return;
+    for (before, after) in before.into_iter().zip(after).filter(|(before, after)| before != after) {
+        let listed = before.and_then(|deadline| index.remove(deadline, key));
+        if let Some(deadline) = after {
+            index.insert(deadline, listed.unwrap_or_else(&name));
+        }
     }
-    let deadlines = Arc::make_mut(deadlines);
-    for deadline in before.into_iter().flatten() {
-        deadlines.remove(&(deadline, key.into()));
-    }
-    deadlines.extend(after.into_iter().flatten().map(|deadline| (deadline, key.into())));
 }
 
-/// Splits `deadlines` into the monotonic and the Unix ones.
-fn by_kind(deadlines: &Deadlines) -> [Range<'_, (Deadline, Text)>; 2] {
-    let first_unix = (Deadline::Unix(Timestamp::ZERO), Text::default());
-    [deadlines.range(..&first_unix), deadlines.range(&first_unix..)]
-}
-
-fn expired_keys(deadlines: &Deadlines, clocks: Clocks) -> impl Iterator<Item = &Text> {
-    let is_due = move |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
-    let due = by_kind(deadlines).into_iter().flat_map(move |kind| kind.take_while(is_due));
-    due.map(|(_, key)| key)
+/// Returns `key` as a text, which shares its memory with the key in `shards` if it has any.
+fn shared_name(shards: &[Arc<Shard>], key: &[u8]) -> Text {
+    let stored = || {
+        let shard = shards.get(shard_of(key))?;
+        shard.get_index(shard.position_of(key)?).map(|(name, _)| name.clone())
+    };
+    Text::inline(key).or_else(stored).unwrap_or_else(|| key.into())
 }
 
 /// Returns the shard of a key. Must never change, because it orders `SCAN`, `KEYS` and snapshots.

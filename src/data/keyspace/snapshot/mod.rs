@@ -268,7 +268,7 @@ pub struct Snapshot {
 }
 
 impl Keyspace {
-    /// Takes a copy-on-write snapshot. Cost: O(shards + sessions + waits). While it exists, the
+    /// Takes a copy-on-write snapshot. Cost: O(shards + sessions). While it exists, the
     /// first write to each shard or collection copies part of it; values stay shared.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {

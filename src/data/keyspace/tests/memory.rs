@@ -57,7 +57,7 @@ pub(super) fn check_footprint(keyspace: &Keyspace) {
         let deadline = record.deadline().map_or(0, |_| cost(DEADLINE_COST, key));
         Footprint::of(key, cost(KEY_COST, key) + deadline + recount_value(&record.value))
     });
-    let stakes = keyspace.bound.owners().values().flat_map(|it| it.iter()).map(|spot| {
+    let stakes = keyspace.bound.owners().values().flat_map(|it| it.keys()).map(|spot| {
         let total = cost(cost(STAKE_COST, &spot.key), spot.element.as_deref().unwrap_or_default());
         Footprint { total, reserved: 0 }
     });

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_base::codec;
 use quorate_base::ids::{NodeId, Placement, SessionId};
-use quorate_base::ordered::OrdMap;
 use quorate_base::time::{Timestamp, UnixOffset};
 
 use super::snapshot::{chunks, restore};
@@ -286,7 +285,7 @@ pub(super) fn check_invariants(keyspace: &Keyspace) {
         assert_eq!(db.len(), db.iter().count());
         let timed = db.iter().filter(|(_, record)| record.deadline().is_some()).count();
         assert_eq!(
-            db.expired_count(Clocks {
+            db.deadlines.passed_count(Clocks {
                 steady: Timestamp::from_millis(u64::MAX),
                 offset: None,
                 expires: true
@@ -295,9 +294,9 @@ pub(super) fn check_invariants(keyspace: &Keyspace) {
         );
         let hashes = db.iter().flat_map(|(key, record)| {
             let first = record.value.first_due().into_iter().flatten();
-            first.map(|deadline| (deadline, key.clone()))
+            first.map(move |deadline| (deadline, key))
         });
-        assert_eq!(*db.due_fields, hashes.collect());
+        assert!(db.due_fields.by_kind().into_iter().flatten().eq(hashes.collect::<BTreeSet<_>>()));
         let is_non_empty =
             |record: &Record| !matches!(&record.value, Value::Hash(hash) if hash.len() == 0);
         assert!(db.iter().all(|(_, record)| is_non_empty(record)), "an empty hash");
@@ -352,7 +351,6 @@ fn check_stakes(keyspace: &Keyspace) {
             }
         }
     }
-    let indexed: BTreeMap<_, _> =
-        indexed.into_iter().map(|(owner, paths)| (owner, paths.into())).collect();
-    assert_eq!(&OrdMap::from_iter(indexed), keyspace.bound.owners());
+    let owners = keyspace.bound.owners().iter();
+    assert_eq!(indexed, owners.map(|(owner, it)| (*owner, it.keys().cloned().collect())).collect());
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::blocking::BlockingCommand;
 use crate::command::stream_group::GroupRead;
+use crate::keyspace::collections::sorted_map::SortedMap;
 
 /// A database number and a key.
 pub(crate) type WaitKey = (u8, Bytes);
@@ -31,9 +32,9 @@ pub(crate) struct Wait {
 pub(crate) struct Waits {
     /// The highest wait number assigned so far.
     last: u64,
-    waits: OrdMap<WaitId, Wait>,
+    waits: SortedMap<WaitId, Wait>,
     /// The waits on each key, ordered by number (FIFO). Invariant: no queue is empty.
-    queues: OrdMap<WaitKey, OrdMap<u64, WaitId>>,
+    queues: SortedMap<WaitKey, SortedMap<u64, WaitId>>,
     /// Number of waits that are `XREADGROUP` commands.
     consumers: usize,
     /// Keys that became ready during the current request, in order. Empty between requests.
@@ -51,7 +52,8 @@ struct StoredWaits {
 
 impl From<Waits> for StoredWaits {
     fn from(waits: Waits) -> Self {
-        Self { last: waits.last, waits: waits.waits }
+        let all = waits.waits.iter().map(|(id, wait)| (*id, wait.clone()));
+        Self { last: waits.last, waits: all.collect() }
     }
 }
 
@@ -75,14 +77,14 @@ impl Waits {
     pub(crate) fn insert(&mut self, id: WaitId, wait: Wait) {
         for key in wait.command.sources() {
             let wait_key = (wait.database, key.clone());
-            self.queues.entry(wait_key).or_default().insert(id.number, id);
+            self.queues.get_or_default(wait_key).insert(id.number, id);
         }
         self.consumers += usize::from(wait.command.is_group_read());
         self.waits.insert(id, wait);
     }
 
     pub(crate) fn remove(&mut self, id: WaitId) -> Option<Wait> {
-        let wait = self.waits.remove(&id)?;
+        let (_, wait) = self.waits.remove(&id)?;
         self.consumers -= usize::from(wait.command.is_group_read());
         for key in wait.command.sources() {
             let wait_key = (wait.database, key.clone());
@@ -97,9 +99,8 @@ impl Waits {
     }
 
     pub(crate) fn of_session(&self, session: SessionId) -> impl Iterator<Item = WaitId> {
-        let first = WaitId { session, number: 0 };
-        let last = WaitId { session, number: u64::MAX };
-        self.waits.range(first..=last).map(|(id, _)| *id)
+        let from = self.waits.iter_from(WaitId { session, number: 0 }).map(|(id, _)| *id);
+        from.take_while(move |id| id.session == session)
     }
 
     pub(crate) fn remove_session(&mut self, session: SessionId) {
@@ -127,7 +128,7 @@ impl Waits {
             return;
         }
         let wait_key = (database, key.clone());
-        if self.queues.contains_key(&wait_key) && self.is_ready.insert(wait_key.clone()) {
+        if self.queues.get(&wait_key).is_some() && self.is_ready.insert(wait_key.clone()) {
             self.ready.push_back(wait_key);
         }
     }
@@ -146,7 +147,7 @@ impl Waits {
     /// Marks every awaited key of `database` as ready, after its contents were replaced.
     pub(crate) fn mark_database_ready(&mut self, database: u8) {
         let from = (database, Bytes::new());
-        let keys = self.queues.range(from..).map(|(wait_key, _)| wait_key);
+        let keys = self.queues.iter_from(from).map(|(wait_key, _)| wait_key);
         for wait_key in keys.take_while(|wait_key| wait_key.0 == database) {
             if self.is_ready.insert(wait_key.clone()) {
                 self.ready.push_back(wait_key.clone());
@@ -171,7 +172,7 @@ impl Waits {
 
     /// Returns the `XREADGROUP` waits on a key, oldest first.
     pub(crate) fn group_readers(&self, wait_key: &WaitKey) -> Vec<WaitId> {
-        let all = self.queues.get(wait_key).into_iter().flat_map(OrdMap::values);
+        let all = self.queues.get(wait_key).into_iter().flat_map(SortedMap::values);
         all.copied().filter(|id| self.group_read(*id).is_some()).collect()
     }
 
@@ -186,7 +187,7 @@ impl Waits {
     }
 
     pub(crate) fn contains(&self, id: WaitId) -> bool {
-        self.waits.contains_key(&id)
+        self.waits.get(&id).is_some()
     }
 
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> {
@@ -234,7 +235,7 @@ mod tests {
         );
         restored.remove_session(SessionId(9));
         assert_eq!(restored.first(&wait_key, false).unwrap().0, second);
-        assert!(!restored.queues.contains_key(&(3, Bytes::from_static(b"a"))));
+        assert!(restored.queues.get(&(3, Bytes::from_static(b"a"))).is_none());
         assert_eq!(restored.next_id(SessionId(1)).number, removed.number + 1);
     }
 }
