@@ -16,6 +16,7 @@ use quorate_base::ordered::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
+use super::collections::element::Element;
 use super::records::access::Writer;
 use super::records::shards::Database;
 use super::records::value::{Record, Value};
@@ -79,7 +80,7 @@ fn field_count(value: Option<&Value>) -> usize {
 
 fn field_at(value: Option<&Value>, position: usize) -> Option<(Bytes, Bytes)> {
     match value {
-        Some(Value::Hash(hash)) => hash.at(position).map(|it| (it.0.clone(), it.1.clone())),
+        Some(Value::Hash(hash)) => hash.at(position).map(|it| (it.0.bytes(), it.1.bytes())),
         Some(Value::Set(set)) => set.at(position).map(|member| (member, Bytes::new())),
         _ => None,
     }
@@ -87,7 +88,7 @@ fn field_at(value: Option<&Value>, position: usize) -> Option<(Bytes, Bytes)> {
 
 fn field_value(value: Option<&Value>, field: &[u8]) -> Option<Bytes> {
     match value {
-        Some(Value::Hash(hash)) => hash.get(field).cloned(),
+        Some(Value::Hash(hash)) => hash.get(field).map(Element::bytes),
         Some(Value::Set(set)) => set.contains(field).then(Bytes::new),
         _ => None,
     }

@@ -19,7 +19,7 @@
 //! | `cost` | the size of the state, its limit, and the work of an entry |
 //! | `eviction` | which keys may go at the limit, their recorded use, and their removal |
 //! | `records` | how a database stores keys and values |
-//! | `collections` | tables, trees and chunks that snapshots share with the state |
+//! | `collections` | buffers, tables, trees and chunks that snapshots share with the state |
 
 mod answer;
 mod bound;
@@ -73,13 +73,15 @@ pub use self::changes::Changes;
 pub use self::claims::Claims;
 pub use self::claims::FAILURES_MAX;
 pub(crate) use self::cluster::SharedSettings;
-pub use self::collections::chunks::{Part, PartVersion};
+pub use self::collections::chunks::PartVersion;
+pub use self::collections::element::Element;
 pub use self::cost::footprint::{AllKeys, KeySize};
 use self::cost::quota::Allowance;
 pub use self::cost::quota::Usage;
 use self::eviction::Eviction;
 pub use self::excerpt::{Excerpt, ExcerptChange};
 pub use self::hashes::fields::Hash;
+pub use self::hashes::pairs::Part;
 use self::lua::interpreter::SpeculativeRun;
 pub use self::lua::interpreter::{Calls, Interpreter, ScriptLimits, Stopped};
 pub use self::lua::libraries::Libraries;

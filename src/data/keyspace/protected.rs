@@ -244,7 +244,7 @@ impl Keyspace {
             }
             // A server cannot work without these keys, so they fit even if the limit was set far
             // below the size of the state.
-            let size = self.live(0, key).map_or(0, |record| record.footprint(key));
+            let size = self.live(0, key).map_or(0, |record| record.footprint(key, self.level));
             size.saturating_add(added) <= reserve
                 && (after <= ceiling.saturating_add(reserve)
                     || after <= shared.capacity.state_max.saturating_add(reserve)

@@ -4,11 +4,9 @@
 //! hides data by that clock alone is therefore flagged as *overdue*, and the caller retries it
 //! after a later entry. Invariant: an unflagged reply agrees with the log.
 
-use std::cell::RefCell;
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_base::time::Timestamp;
+use std::cell::RefCell;
 
 use super::answer::Answer;
 use super::eviction::access_stats::is_access;
@@ -126,10 +124,10 @@ impl Keyspace {
 
     /// Returns a hash to read outside the state's lock, or `None` if it or any field has a
     /// deadline.
-    pub fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
+    pub fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Hash> {
         let record = self.databases.get(usize::from(database))?.get(key)?;
-        let hash = Hash::shared(&record.value)?;
-        (record.deadline().is_none() && !hash.has_deadlines()).then(|| Arc::clone(hash))
+        let hash = Hash::of(&record.value)?;
+        (record.deadline().is_none() && !hash.has_deadlines()).then(|| hash.clone())
     }
 
     /// Returns up to `limit` keys that end with `suffix` and have something bound, each with its

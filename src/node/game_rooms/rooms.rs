@@ -103,7 +103,7 @@ fn hash_of(reply: &Reply) -> Hash {
     let Reply::Map(words) = reply else { return hash };
     for pair in words.chunks(2) {
         if let [Reply::Bulk(field), Reply::Bulk(value)] = pair {
-            hash.insert(field.clone(), value.clone());
+            hash.insert(field, value);
         }
     }
     hash

@@ -5,8 +5,8 @@
 //! and a column for each field that searches use, with a 16-bit hash of each value. So a search
 //! compares those hashes in dense arrays, and touches only the rows that it returns.
 //!
-//! Invariant: a cached row is used only for the exact buffer that it was parsed from. The cache
-//! keeps that immutable buffer alive.
+//! Invariant: a cached row is used only for the exact text that it was parsed from. The cache keeps
+//! that text, so in a large hash the same address means the same text.
 
 use bytes::Bytes;
 use quorate_data::keyspace::{Hash, Part, PartVersion};
@@ -96,23 +96,25 @@ impl Column {
 
 impl Block {
     /// Brings the block up to date with `part`. Returns the number of rows parsed.
-    fn update(&mut self, part: &Part<'_, Field>, keeps_rows: bool) -> usize {
+    fn update(&mut self, part: &Part<'_>, keeps_rows: bool) -> usize {
         if part.is_at(&self.version) {
             return 0;
         }
-        let len = part.elements.len();
+        let len = part.count();
         let mut parsed = 0;
         self.entries.resize_with(len, Entry::default);
         self.valid.resize(len, 0);
         self.columns.iter_mut().for_each(|column| column.resize(len));
         (self.version, self.bytes) = (part.version(), 0);
-        for (at, ((_, json), entry)) in part.elements.iter().zip(&mut self.entries).enumerate() {
+        for (at, entry) in self.entries.iter_mut().enumerate() {
+            let Some(json) = part.value(at) else { break };
             self.bytes += json.len();
-            if !std::ptr::eq::<[u8]>(&*entry.json, &**json) {
+            if !std::ptr::eq::<[u8]>(&*entry.json, &*json) && *entry.json != *json {
+                let json = json.bytes();
                 let row = Row::from_json(json.clone()).ok();
                 self.valid[at] = row.is_some().into();
                 self.columns.iter_mut().for_each(|column| column.set(at, row.as_ref()));
-                *entry = Entry { json: json.clone(), parsed: row.filter(|_| keeps_rows) };
+                *entry = Entry { json, parsed: row.filter(|_| keeps_rows) };
                 parsed += 1;
             }
         }
@@ -260,7 +262,7 @@ mod tests {
         ["0", "-0.0", "1", "2", "null", "true", "false", "\"1\"", "\"é\"", "{}"];
 
     fn put(hash: &mut Hash, id: usize, rest: &str) {
-        hash.insert(id.to_string().into(), format!(r#"{{"roomId":"{id}",{rest}}}"#).into());
+        hash.insert(&id.to_string().into(), &format!(r#"{{"roomId":"{id}",{rest}}}"#).into());
     }
 
     fn random_field(rng: &mut StdRng) -> String {
@@ -291,7 +293,7 @@ mod tests {
             };
             let conditions = Conditions::parse(&object()).unwrap();
             let sort = Sort::parse(&object()).unwrap();
-            let rows = hash.iter().filter_map(|(_, json)| Row::from_json(json.clone()).ok());
+            let rows = hash.iter().filter_map(|(_, json)| Row::from_json(json.bytes()).ok());
             let mut rows: Vec<_> = rows.filter(|row| conditions.matches(row)).collect();
             let first = cache.search(&hash, &Search::first(&conditions, &sort)).await;
             assert_eq!(first, Vec::from_iter(sort.first(rows.iter()).cloned()));

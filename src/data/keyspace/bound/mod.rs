@@ -137,7 +137,7 @@ impl Keyspace {
                 TakenWhat::Key { value: value.bytes(), deadline }
             }
             (Stake::Owned(_), Value::Hash(hash), Some(field)) => {
-                let value = hash.get(&field)?.clone();
+                let value = hash.get(&field)?.bytes();
                 let deadline = hash.deadline(&field);
                 match deadline.map(|at| self.clocks().instant(at)) {
                     None => TakenWhat::Field { field, value },
@@ -347,7 +347,7 @@ impl Writer<'_> {
         match self.reader().record(key).map(|record| record.value.clone()) {
             Some(Value::String(_)) => self.bind_value(key, None),
             Some(Value::Hash(hash)) => {
-                hash.iter().for_each(|(field, _)| self.bind_value(key, Some(field)));
+                hash.iter().for_each(|(field, _)| self.bind_value(key, Some(&field.bytes())));
             }
             Some(Value::Set(set)) => {
                 set.iter().for_each(|member| self.bind_member(key, &member, true));
@@ -419,8 +419,8 @@ impl Writer<'_> {
                 Ok(((), Change::Changed))
             }),
             Some(field) => self.edit(&path.key, IfMissing::Skip, None, |hash: &mut Hash| {
-                if let Some(number) = hash.get(field).map(|text| subtract(text)).transpose()? {
-                    hash.replace(field.clone(), number);
+                if let Some(number) = hash.get(field).map(|text| subtract(&text)).transpose()? {
+                    hash.replace(field, &number);
                 }
                 Ok(((), Change::Changed))
             }),

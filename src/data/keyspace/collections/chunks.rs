@@ -1,6 +1,6 @@
 //! A chunked deque: no change moves or copies more than a few chunks.
 //!
-//! Stores the elements of lists, sets and hashes. Chunks are copy-on-write. Invariant: no chunk is
+//! Stores the elements of large lists, sets and hashes. Chunks are copy-on-write. Invariant: no chunk is
 //! empty and all inner chunks are full, so an index maps to its chunk without a search.
 
 use std::collections::VecDeque;
@@ -23,12 +23,12 @@ pub(crate) enum Chunks<T> {
 }
 
 /// One chunk, for a reader that caches what it derives from the elements.
-pub struct Part<'a, T> {
-    pub elements: &'a Chunk<T>,
+pub(crate) struct Part<'a, T> {
+    pub(crate) elements: &'a Chunk<T>,
     shared: Option<&'a Arc<Chunk<T>>>,
 }
 
-/// Identifies the contents of a [`Part`], without keeping them alive.
+/// Identifies the contents of a chunk, without keeping them alive.
 ///
 /// Every change goes through `Arc::make_mut`, which moves a chunk that has weak references to a new
 /// allocation. The weak reference keeps the old address from being reused.
@@ -36,12 +36,12 @@ pub struct Part<'a, T> {
 pub struct PartVersion<T>(Weak<Chunk<T>>);
 
 impl<T> Part<'_, T> {
-    pub fn version(&self) -> PartVersion<T> {
+    pub(crate) fn version(&self) -> PartVersion<T> {
         PartVersion(self.shared.map(Arc::downgrade).unwrap_or_default())
     }
 
     /// Returns `true` if the elements are certainly the same as at `version`.
-    pub fn is_at(&self, version: &PartVersion<T>) -> bool {
+    pub(crate) fn is_at(&self, version: &PartVersion<T>) -> bool {
         self.shared.is_some_and(|chunk| std::ptr::eq(Arc::as_ptr(chunk), version.0.as_ptr()))
     }
 }

@@ -1,4 +1,4 @@
-//! A map in insertion order, for databases, sets and hashes.
+//! A map in insertion order, for databases and for large sets and hashes.
 //!
 //! The order depends only on the history of changes: a new key goes to the end, and the last key
 //! takes the position of a removed one. `index.rs` finds keys, and `chunks.rs` stores the entries.

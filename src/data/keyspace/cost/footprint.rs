@@ -13,14 +13,18 @@ use std::ops::Add;
 
 use bytes::Bytes;
 
+use super::shape::Shape;
+use crate::command::Level;
 use crate::keyspace::Keyspace;
 use crate::keyspace::records::shards::Database;
 use crate::keyspace::records::value::{Record, Set, Value};
 
 /// Fixed overheads in bytes, charged on top of each item's contents.
-pub(crate) const KEY_COST: u64 = 112;
-pub(crate) const DEADLINE_COST: u64 = 72;
+pub(crate) const KEY_COST: u64 = 88;
+const DEADLINE_COST: u64 = 40;
 pub(crate) const COLLECTION_COST: u64 = 160;
+pub(crate) const PACKED_COST: u64 = 32;
+pub(crate) const FIELD_DEADLINES_COST: u64 = 128;
 pub(crate) const INTEGER_COST: u64 = 8;
 pub(crate) const ELEMENT_COST: u64 = 80;
 pub(crate) const FIELD_COST: u64 = 144;
@@ -32,8 +36,26 @@ pub(crate) const STAKE_COST: u64 = 512;
 pub(crate) const CLAIM_COST: u64 = 384;
 pub(crate) const FUNCTION_COST: u64 = 384;
 
+/// The overheads below level 6.
+const KEY_COST_V0_5: u64 = 112;
+const DEADLINE_COST_V0_5: u64 = 72;
+
+/// A size by the formula below level 6, and by the later one. A database keeps both totals, so
+/// that a rise of the level need not visit its keys.
+pub(crate) type Sizes = [u64; 2];
+
+/// Calculates a size by both formulas.
+pub(crate) fn sizes(size: impl Fn(Level) -> u64) -> Sizes {
+    [size(Level::V0_5), size(Level::V0_9)]
+}
+
 pub(crate) const fn cost_of(count: usize, overhead: u64, bytes: usize) -> u64 {
     (count as u64).saturating_mul(overhead).saturating_add(bytes as u64)
+}
+
+/// Returns the size of a key without its value and deadline.
+pub(crate) fn key_footprint(key: &[u8], level: Level) -> u64 {
+    cost_of(1, if level >= Level::V0_9 { KEY_COST } else { KEY_COST_V0_5 }, key.len())
 }
 
 /// Returns `true` for Colyseus' room listing and matchmaking keys, which may use the reserve.
@@ -55,15 +77,29 @@ impl Footprint {
     pub(crate) fn of(key: &[u8], bytes: u64) -> Self {
         Self { total: bytes, reserved: if is_reserved(key) { bytes } else { 0 } }
     }
+}
+
+/// The size of a database's records by both formulas.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Footprints([Footprint; 2]);
+
+impl Footprints {
+    fn at(self, level: Level) -> Footprint {
+        self.0[usize::from(level >= Level::V0_9)]
+    }
 
     /// Accounts for a size change of `key` or a part of it.
-    pub(crate) fn change(&mut self, key: &[u8], before: u64, after: u64) {
+    pub(crate) fn change(&mut self, key: &[u8], before: Sizes, after: Sizes) {
         if before == after {
             return;
         }
-        self.total = self.total.saturating_add(after).saturating_sub(before);
-        if is_reserved(key) {
-            self.reserved = self.reserved.saturating_add(after).saturating_sub(before);
+        let is_reserved = is_reserved(key);
+        for ((footprint, before), after) in self.0.iter_mut().zip(before).zip(after) {
+            footprint.total = footprint.total.saturating_add(after).saturating_sub(before);
+            if is_reserved {
+                footprint.reserved =
+                    footprint.reserved.saturating_add(after).saturating_sub(before);
+            }
         }
     }
 }
@@ -85,29 +121,47 @@ impl Sum for Footprint {
 
 impl Value {
     /// Returns the size of the value. Cost: O(1).
-    pub(crate) fn footprint(&self) -> u64 {
-        let elements = match self {
-            Self::String(text) => return text.len() as u64,
-            Self::Set(set) => match &**set {
-                Set::Integers(numbers) => cost_of(numbers.len(), INTEGER_COST, 0),
-                Set::Members(members) => cost_of(members.len(), ELEMENT_COST, members.key_bytes()),
-            },
-            Self::Hash(hash) => hash.footprint(),
-            Self::List(list) => list.footprint(),
-            Self::Sorted(set) => set.footprint(),
-            Self::Stream(stream) => stream.footprint(),
-        };
-        elements.saturating_add(COLLECTION_COST)
+    pub(crate) fn footprint(&self, level: Level) -> u64 {
+        match self {
+            Self::String(text) => text.len() as u64,
+            Self::Set(Set::Integers(numbers)) => {
+                let overhead = if level >= Level::V0_9 { PACKED_COST } else { COLLECTION_COST };
+                cost_of(numbers.len(), INTEGER_COST, 0) + overhead
+            }
+            Self::Hash(hash) => hash.footprint(level),
+            Self::Stream(stream) => stream.footprint().saturating_add(COLLECTION_COST),
+            Self::Set(_) | Self::List(_) | Self::Sorted(_) => {
+                self.shape().map_or(0, |shape| shape.footprint(level))
+            }
+        }
+    }
+
+    /// Returns the shape of a value whose elements count less while it is small.
+    pub(crate) fn shape(&self) -> Option<Shape> {
+        match self {
+            Self::String(_) | Self::Stream(_) => None,
+            Self::Set(set) => set.shape(),
+            Self::Hash(hash) => Some(hash.shape()),
+            Self::List(list) => Some(list.shape()),
+            Self::Sorted(set) => Some(set.shape()),
+        }
     }
 }
 
 impl Record {
     /// Returns the size of the record, including its key. Cost: O(1).
-    pub(crate) fn footprint(&self, key: &[u8]) -> u64 {
-        let deadline = self.deadline().map_or(0, |_| cost_of(1, DEADLINE_COST, key.len()));
-        cost_of(1, KEY_COST, key.len())
-            .saturating_add(deadline)
-            .saturating_add(self.value.footprint())
+    pub(crate) fn footprint(&self, key: &[u8], level: Level) -> u64 {
+        let deadline = match level >= Level::V0_9 {
+            true => DEADLINE_COST,
+            false => cost_of(1, DEADLINE_COST_V0_5, key.len()),
+        };
+        key_footprint(key, level)
+            .saturating_add(self.deadline().map_or(0, |_| deadline))
+            .saturating_add(self.value.footprint(level))
+    }
+
+    pub(crate) fn sizes(&self, key: &[u8]) -> Sizes {
+        sizes(|level| self.footprint(key, level))
     }
 }
 
@@ -121,7 +175,7 @@ pub struct KeySize {
 
 /// A snapshot of all keys, which can be searched without the state's lock.
 #[derive(Debug)]
-pub struct AllKeys(Vec<Database>);
+pub struct AllKeys(Vec<Database>, Level);
 
 impl AllKeys {
     /// Returns the `count` largest keys in descending order. Cost: O(keys).
@@ -131,7 +185,7 @@ impl AllKeys {
             // Drop each shard after searching it, so that writes need not copy it.
             for shard in db.shards {
                 for (key, record) in shard.iter() {
-                    let bytes = record.footprint(key);
+                    let bytes = record.footprint(key, self.1);
                     let pos = largest.partition_point(|other| other.bytes >= bytes);
                     if pos < count {
                         let key = key.bytes();
@@ -151,11 +205,11 @@ impl Keyspace {
         let total = self.bound.footprint().saturating_add(self.claims.footprint());
         let total = total.saturating_add(self.libraries.footprint());
         let others = Footprint { total, reserved: 0 };
-        self.databases.iter().map(|db| db.footprint).fold(others, Add::add)
+        self.databases.iter().map(|db| db.footprint.at(self.level)).fold(others, Add::add)
     }
 
     /// Returns a snapshot of all keys. Cost: O(shards).
     pub fn all_keys(&self) -> AllKeys {
-        AllKeys(self.databases.iter().map(Database::without_deadlines).collect())
+        AllKeys(self.databases.iter().map(Database::without_deadlines).collect(), self.level)
     }
 }

@@ -2,13 +2,15 @@
 //!
 //! For commands whose result can far exceed their arguments, only the key counts here; they check
 //! the result themselves before storing it (`quota.rs`). Reads and removals need no space.
+//! Without the state, the bound lacks the rise in size of a collection that ceases to be small.
 
 use bytes::Bytes;
 
 use super::footprint::{
-    BLOCK_COST, COLLECTION_COST, CONSUMER_COST, ELEMENT_COST, FIELD_COST, Footprint, GROUP_COST,
-    KEY_COST, PENDING_COST, STAKE_COST, cost_of,
+    BLOCK_COST, COLLECTION_COST, CONSUMER_COST, Footprint, GROUP_COST, PENDING_COST, STAKE_COST,
+    cost_of, key_footprint,
 };
+use super::shape::{HASH, Kind, LIST, SET, SORTED, Shape};
 use crate::command::blocking::BlockingCommand;
 use crate::command::conditional::ConditionalCommand;
 use crate::command::field_expire::FieldCommand;
@@ -16,7 +18,7 @@ use crate::command::set_algebra::AlgebraCommand;
 use crate::command::sorted_algebra::SortedAlgebraCommand;
 use crate::command::{
     BitCommand, BoundCommand, Command, CounterCommand, GroupCommand, HashCommand, KeyCommand,
-    ListCommand, SetCommand, SortCommand, SortedSetCommand, StreamCommand, StringCommand,
+    Level, ListCommand, SetCommand, SortCommand, SortedSetCommand, StreamCommand, StringCommand,
 };
 use crate::keyspace::records::access::Reader;
 use crate::keyspace::records::value::{Record, Value};
@@ -55,16 +57,20 @@ impl<'a> Growth<'a> {
                 });
                 Some((key, sum(growth)))
             }
-            Command::Set(SetCommand::Add { key, members }) => Some(self.elements(key, members)),
-            Command::SortedSet(SortedSetCommand::Add { key, members, .. }) => {
-                Some(self.elements(key, members.iter().map(|(_, member)| member)))
+            Command::Set(SetCommand::Add { key, members }) => {
+                Some(self.elements(key, &SET, members))
             }
-            Command::SortedSet(SortedSetCommand::Increment { key, member: element, .. })
-            | Command::List(
+            Command::SortedSet(SortedSetCommand::Add { key, members, .. }) => {
+                Some(self.elements(key, &SORTED, members.iter().map(|(_, member)| member)))
+            }
+            Command::SortedSet(SortedSetCommand::Increment { key, member, .. }) => {
+                Some(self.elements(key, &SORTED, [member]))
+            }
+            Command::List(
                 ListCommand::Set { key, element, .. } | ListCommand::Insert { key, element, .. },
-            ) => Some(self.elements(key, [element])),
+            ) => Some(self.elements(key, &LIST, [element])),
             Command::List(ListCommand::Push { key, elements, .. }) => {
-                Some(Self { is_bound: false, ..self }.elements(key, elements))
+                Some(Self { is_bound: false, ..self }.elements(key, &LIST, elements))
             }
             Command::Stream(command) => self.stream(command),
             // These commands check the size of their result themselves.
@@ -216,6 +222,11 @@ impl<'a> Growth<'a> {
         Some((key, cost_of(1, GROUP_COST, group.len()).saturating_add(self.key(key))))
     }
 
+    /// Returns the level whose formula applies. That of level 5 never gives less than the later one.
+    fn level(self) -> Level {
+        self.state.map_or(Level::V0_5, |state| state.keyspace.level)
+    }
+
     fn record(self, key: &[u8]) -> Option<&'a Record> {
         self.state?.peek(key)
     }
@@ -225,7 +236,7 @@ impl<'a> Growth<'a> {
         if self.record(key).is_some() {
             0
         } else {
-            cost_of(1, KEY_COST + COLLECTION_COST, key.len())
+            key_footprint(key, self.level()) + COLLECTION_COST
         }
     }
 
@@ -237,8 +248,8 @@ impl<'a> Growth<'a> {
     /// Returns the space needed to overwrite `key` with a value of `size` bytes.
     pub(crate) fn text(self, key: &[u8], size: u64) -> Footprint {
         let bytes = match self.record(key) {
-            Some(old) => size.saturating_sub(old.value.footprint()),
-            None => sum([cost_of(1, KEY_COST, key.len()), size, self.stake(key, 0)]),
+            Some(old) => size.saturating_sub(old.value.footprint(self.level())),
+            None => sum([key_footprint(key, self.level()), size, self.stake(key, 0)]),
         };
         Footprint::of(key, bytes)
     }
@@ -250,24 +261,44 @@ impl<'a> Growth<'a> {
     ) -> (&'k Bytes, u64) {
         let value = self.record(key).map(|record| &record.value);
         let hash = if let Some(Value::Hash(hash)) = value { Some(hash) } else { None };
-        let sizes =
-            fields.into_iter().map(|(field, size)| match hash.and_then(|it| it.get(field)) {
-                Some(old) => size.saturating_sub(old.len()) as u64,
-                None => {
-                    sum([cost_of(1, FIELD_COST, field.len() + size), self.stake(key, field.len())])
-                }
-            });
-        (key, sum(sizes.chain([self.key(key)])))
+        let mut added = Shape::empty(&HASH);
+        let mut stakes = 0_u64;
+        for (field, size) in fields {
+            if let Some(old) = hash.and_then(|it| it.get(field)) {
+                added = added.plus(0, size.saturating_sub(old.len()));
+            } else {
+                added = added.plus(1, field.len() + size);
+                stakes = stakes.saturating_add(self.stake(key, field.len()));
+            }
+        }
+        (key, self.collection(key, added).saturating_add(stakes))
     }
 
     fn elements<'k>(
         self,
         key: &'k Bytes,
+        kind: &'static Kind,
         elements: impl IntoIterator<Item = &'k Bytes>,
     ) -> (&'k Bytes, u64) {
-        let cost =
-            |it: &Bytes| sum([cost_of(1, ELEMENT_COST, it.len()), self.stake(key, it.len())]);
-        (key, sum(elements.into_iter().map(cost).chain([self.key(key)])))
+        let mut added = Shape::empty(kind);
+        let mut stakes = 0_u64;
+        for element in elements {
+            added = added.plus(1, element.len());
+            stakes = stakes.saturating_add(self.stake(key, element.len()));
+        }
+        (key, self.collection(key, added).saturating_add(stakes))
+    }
+
+    /// Returns the space needed to add elements to the collection at `key`, or to create it.
+    fn collection(self, key: &[u8], added: Shape) -> u64 {
+        let level = self.level();
+        let Some(record) = self.record(key) else {
+            return key_footprint(key, level).saturating_add(added.footprint(level));
+        };
+        match record.value.shape().filter(|old| old.kind == added.kind) {
+            Some(old) => old.plus(added.len, added.bytes).footprint(level) - old.footprint(level),
+            None => added.elements_footprint(Level::V0_5),
+        }
     }
 }
 

@@ -18,6 +18,7 @@
 //! | Special case | At the limit |
 //! |---|---|
 //! | A transaction | If its arguments do not fit, the whole transaction is refused. A command whose result can be larger than its arguments, such as `COPY` or `SETRANGE`, fails on its own. |
+//! | A collection that ceases to be small | Its elements count up to 35 KiB more. A command that adds to it needs that space, but in a transaction it may exceed the limit by as much. |
 //! | A script | After its first write, it may exceed the limit by 1/16. If it needs more, the whole script has no effect. |
 //! | `LMOVE`, `SMOVE`, `RENAME`, `XREADGROUP`, `XCLAIM` and similar commands | They may exceed the limit by 1/16, so that workers can empty their queues. |
 //! | A process that resumes after a stall | Its bound state is restored if it fits, and is otherwise reported as lost. |
@@ -28,10 +29,11 @@ use serde::{Deserialize, Serialize};
 
 use super::footprint::{Footprint, PENDING_COST, cost_of};
 use super::growth::Growth;
+use super::shape::OUTGROWTH_MAX;
 use crate::command::entry::Binding;
 use crate::command::settings::Setting;
 use crate::command::stream_group::GroupRead;
-use crate::command::{Command, Error, Operation, Reply, StreamId};
+use crate::command::{Command, Error, Level, Operation, Reply, StreamId};
 use crate::keyspace::Keyspace;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::deferred_drop;
@@ -129,6 +131,15 @@ impl Keyspace {
         self.check_growth(growth_of_all(operations), |limit| limit)
     }
 
+    /// Returns `true` if a command fits whose arguments need `rough`, whatever its key holds.
+    fn surely_fits(&self, rough: Footprint) -> bool {
+        if self.level < Level::V0_9 || rough.total == 0 {
+            return self.check_growth(rough, |limit| limit).is_ok();
+        }
+        let needed = rough.total.saturating_add(OUTGROWTH_MAX);
+        self.state_max().is_none_or(|limit| self.footprint().total.saturating_add(needed) <= limit)
+    }
+
     /// Fails if `needed` would grow the state beyond `ceiling(limit)`.
     pub(in crate::keyspace) fn check_growth(
         &self,
@@ -169,10 +180,12 @@ impl Writer<'_> {
         if self.keyspace.shared.is_none() {
             return Ok(());
         }
-        let check = |growth: Growth<'_>| self.keyspace.check_growth(growth.added(command), |it| it);
         if self.keyspace.allowance != Allowance::Admitted {
-            // Try the cheap estimate first: most commands fit without subtracting old data.
-            check(Growth { state: None, ..self.growth() }).or_else(|_| check(self.growth()))?;
+            // Try the cheap estimate first: most commands fit without looking at old data.
+            let rough = Growth { state: None, ..self.growth() }.added(command);
+            if !self.keyspace.surely_fits(rough) {
+                self.keyspace.check_growth(self.growth().added(command), |it| it)?;
+            }
         }
         self.keyspace.check_growth(Growth::moved(self.reader(), command), with_margin)
     }
@@ -183,7 +196,7 @@ impl Writer<'_> {
 
     pub(crate) fn check_value(&self, key: &[u8], value: &Value) -> Result<(), Error> {
         let growth = self.growth();
-        let size = value.footprint();
+        let size = value.footprint(self.keyspace.level);
         let can_be_bound = matches!(value, Value::Set(_) | Value::Sorted(_) | Value::Hash(_));
         // The ownership record of a bound element stores its name again, which counts too.
         let stakes = match growth.is_bound && can_be_bound {

@@ -138,7 +138,7 @@ impl Keyspace {
     fn can_free(&self, bytes: u64) -> bool {
         let mut freed = 0_u64;
         self.evictable().any(|(_, key, record)| {
-            freed = freed.saturating_add(record.footprint(key));
+            freed = freed.saturating_add(record.footprint(key, self.level));
             freed >= bytes
         })
     }

@@ -119,7 +119,7 @@ impl Keyspace {
             // Take only the coldest fifth: a fresh sample yields colder keys than the rest would.
             for (database, key, record) in sample.into_iter().take(count / 5) {
                 if freed < wanted {
-                    freed = freed.saturating_add(record.footprint(key));
+                    freed = freed.saturating_add(record.footprint(key, self.level));
                     let key = key.bytes();
                     chosen.insert(key.clone());
                     victims.push(Victim { database, key, revision: record.revision });

@@ -5,14 +5,13 @@
 //! A key expires with the first entry whose time is past its deadline. While a key is due, the
 //! leader writes such entries itself (`src/raft/requests/sessions.rs`).
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_base::time::{Timestamp, UnixOffset};
 
 use super::deadline::{Clocks, Deadline};
 use crate::command::entry::DATABASES;
 use crate::keyspace::collections::text::Text;
+use crate::keyspace::cost::footprint::sizes;
 use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::{Keyspace, What};
 
@@ -99,8 +98,7 @@ impl Keyspace {
         let Some(slot) = database.get_mut(key) else { return 0 };
         let Value::Hash(hash) = slot.value else { return 0 };
         let before = hash.first_due();
-        let size_before = hash.footprint();
-        let hash = Arc::make_mut(hash);
+        let size_before = sizes(|level| hash.footprint(level));
         let mut expired = Vec::new();
         while expired.len() < limit
             && let Some(field) = hash.next_expired(clocks)
@@ -111,7 +109,7 @@ impl Keyspace {
         }
         let after = hash.first_due();
         let is_empty = hash.len() == 0;
-        let size_after = hash.footprint();
+        let size_after = sizes(|level| hash.footprint(level));
         *slot.revision = revision;
         database.footprint.change(key, size_before, size_after);
         database.set_first_due(key, before, after);

@@ -217,9 +217,9 @@ impl Writer<'_> {
                 if is_due {
                     hash.swap_remove(field);
                 } else if lifetime == Lifetime::Keep {
-                    hash.replace(field.clone(), value.clone());
+                    hash.replace(field, value);
                 } else {
-                    hash.insert(field.clone(), value.clone());
+                    hash.insert(field, value);
                     hash.set_deadline(field, deadline);
                 }
             }

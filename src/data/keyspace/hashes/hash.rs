@@ -2,8 +2,6 @@
 //!
 //! Invariant: a command that changes nothing does not copy a hash that a snapshot shares.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
@@ -14,6 +12,7 @@ use crate::command::scan::Page;
 use crate::command::{Error, HashCommand, Reply};
 use crate::keyspace::What;
 use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::element::Element;
 use crate::keyspace::collections::{sample, walk};
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
@@ -25,11 +24,15 @@ impl<'a> Reader<'a> {
         match command {
             HashCommand::Get { key, field } => {
                 let hash = self.hash_at(key)?;
-                Ok(Reply::bulk_or_nil(hash.and_then(|hash| hash.live(field, clocks)).cloned()))
+                Ok(Reply::bulk_or_nil(
+                    hash.and_then(|hash| hash.live(field, clocks)).map(Element::bytes),
+                ))
             }
             HashCommand::GetEach { key, fields } => {
                 let hash = self.hash_at(key)?;
-                let value = |field: &Bytes| hash.and_then(|hash| hash.live(field, clocks)).cloned();
+                let value = |field: &Bytes| {
+                    hash.and_then(|hash| hash.live(field, clocks)).map(Element::bytes)
+                };
                 Ok(Reply::Array(fields.iter().map(value).map(Reply::bulk_or_nil).collect()))
             }
             HashCommand::GetAll { key } => Ok(self.hash_all(key)?.reply()),
@@ -38,14 +41,14 @@ impl<'a> Reader<'a> {
                 Ok(Reply::flag(hash.is_some_and(|hash| hash.live(field, clocks).is_some())))
             }
             HashCommand::Length { key } => {
-                let live = |hash: &Arc<Hash>| hash.len().saturating_sub(hash.expired_count(clocks));
+                let live = |hash: &Hash| hash.len().saturating_sub(hash.expired_count(clocks));
                 Ok(Reply::count(self.hash_at(key)?.map_or(0, live)))
             }
             HashCommand::Fields { key } => Ok(self.hash_fields(key)?.reply()),
             HashCommand::Values { key } => Ok(self.hash_values(key)?.reply()),
             HashCommand::ValueLength { key, field } => {
                 let value = self.hash_at(key)?.and_then(|hash| hash.live(field, clocks));
-                Ok(Reply::count(value.map_or(0, Bytes::len)))
+                Ok(Reply::count(value.map_or(0, |value| value.len())))
             }
             HashCommand::Scan { key, page } => Ok(self.hash_scan(key, page)?.reply()),
             HashCommand::ScanFields { key, page } => Ok(self.field_scan(key, page)?.reply()),
@@ -66,10 +69,10 @@ impl<'a> Reader<'a> {
 
     /// Returns the hash at `key`. Marks the read for a retry if it hides a field that has not yet
     /// expired by the replicated clock.
-    pub(crate) fn hash_at(&self, key: &[u8]) -> Result<Option<&'a Arc<Hash>>, Error> {
-        let hash = self.shared::<Hash>(key)?;
+    pub(crate) fn hash_at(&self, key: &[u8]) -> Result<Option<&'a Hash>, Error> {
+        let hash = self.collection::<Hash>(key)?;
         let expired = |clocks| hash.map_or(0, |hash| hash.expired_count(clocks));
-        if hash.is_some_and(|hash| hash.has_deadlines())
+        if hash.is_some_and(Hash::has_deadlines)
             && expired(self.clocks()) > expired(self.keyspace.clocks())
         {
             self.mark_overdue();
@@ -78,7 +81,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns a snapshot of the hash (empty if missing) and the clocks, for a lazy reply.
-    fn hash_snapshot(&self, key: &[u8]) -> Result<(Arc<Hash>, Clocks), Error> {
+    fn hash_snapshot(&self, key: &[u8]) -> Result<(Hash, Clocks), Error> {
         Ok((self.hash_at(key)?.cloned().unwrap_or_default(), self.clocks()))
     }
 
@@ -86,7 +89,7 @@ impl<'a> Reader<'a> {
         let (hash, clocks) = self.hash_snapshot(key)?;
         let len = hash.len();
         let pair = move |pos| {
-            hash.live_at(pos, clocks).map(|(field, value)| [field.clone(), value.clone()])
+            hash.live_at(pos, clocks).map(|(field, value)| [field.bytes(), value.bytes()])
         };
         Ok(walk::scan_page(page, len, len <= walk::ONE_PAGE_MAX, pair))
     }
@@ -94,7 +97,7 @@ impl<'a> Reader<'a> {
     fn field_scan(&self, key: &Bytes, page: &Page) -> Result<LazyReply, Error> {
         let (hash, clocks) = self.hash_snapshot(key)?;
         let len = hash.len();
-        let field = move |pos| hash.live_at(pos, clocks).map(|(field, _)| [field.clone()]);
+        let field = move |pos| hash.live_at(pos, clocks).map(|(field, _)| [field.bytes()]);
         Ok(walk::scan_page(page, len, len <= walk::ONE_PAGE_MAX, field))
     }
 
@@ -122,9 +125,10 @@ impl<'a> Reader<'a> {
 
     fn hash_all(&self, key: &[u8]) -> Result<LazyReply, Error> {
         let (hash, clocks) = self.hash_snapshot(key)?;
+        let buffer = hash.buffer();
         let items = (0..hash.len().saturating_mul(2)).map(move |index| {
             let (field, value) = hash.live_at(index / 2, clocks)?;
-            Some(Reply::Bulk(if index % 2 == 0 { field.clone() } else { value.clone() }))
+            Some(Reply::Bulk(if index % 2 == 0 { field } else { value }.bytes_in(buffer.as_ref())))
         });
         Ok(LazyReply::new(Reply::Map, items))
     }
@@ -132,14 +136,16 @@ impl<'a> Reader<'a> {
     fn hash_fields(&self, key: &[u8]) -> Result<LazyReply, Error> {
         let (hash, clocks) = self.hash_snapshot(key)?;
         let fields = (0..hash.len())
-            .map(move |pos| hash.live_at(pos, clocks).map(|(field, _)| Reply::Bulk(field.clone())));
+            .map(move |pos| hash.live_at(pos, clocks).map(|(field, _)| Reply::Bulk(field.bytes())));
         Ok(LazyReply::new(Reply::Array, fields))
     }
 
     fn hash_values(&self, key: &[u8]) -> Result<LazyReply, Error> {
         let (hash, clocks) = self.hash_snapshot(key)?;
-        let values = (0..hash.len())
-            .map(move |pos| hash.live_at(pos, clocks).map(|(_, value)| Reply::Bulk(value.clone())));
+        let buffer = hash.buffer();
+        let values = (0..hash.len()).map(move |pos| {
+            Some(Reply::Bulk(hash.live_at(pos, clocks)?.1.bytes_in(buffer.as_ref())))
+        });
         Ok(LazyReply::new(Reply::Array, values))
     }
 
@@ -149,7 +155,7 @@ impl<'a> Reader<'a> {
         let len = hash.len();
         // Skip forward over expired fields.
         let mut fields = (start..len).chain(0..start).filter_map(|pos| hash.live_at(pos, clocks));
-        Ok(Reply::bulk_or_nil(fields.next().map(|(field, _)| field.clone())))
+        Ok(Reply::bulk_or_nil(fields.next().map(|(field, _)| field.bytes())))
     }
 
     fn hash_sample(&self, key: &Bytes, count: i64, with_values: bool) -> Result<LazyReply, Error> {
@@ -161,7 +167,7 @@ impl<'a> Reader<'a> {
         let to_reply = move |pos| {
             let (field, value) = hash.live_at(pos, clocks).unzip();
             let value = value.filter(|_| with_values);
-            [field, value].map(|word| word.cloned().map(Reply::Bulk))
+            [field, value].map(|word| word.map(Element::bytes).map(Reply::Bulk))
         };
         Ok(if count < 0 && len > 0 {
             LazyReply::new(shape, sample::repeated(random, len, wanted, to_reply))
@@ -227,11 +233,9 @@ impl Writer<'_> {
         let added = self.edit(key, IfMissing::Create, Some(what), |hash: &mut Hash| {
             let mut added = 0;
             for (field, value) in pairs {
-                let field = field.clone();
-                let value = value.clone();
-                let old =
+                let is_new =
                     if keep_ttl { hash.replace(field, value) } else { hash.insert(field, value) };
-                added += usize::from(old.is_none());
+                added += usize::from(is_new);
             }
             Ok((added, Change::Changed))
         })?;
@@ -276,7 +280,9 @@ impl Writer<'_> {
     ) -> Result<Reply, Error> {
         let existing = self.reader().collection::<Hash>(key)?;
         let is_match = |swap: &&Exchange| {
-            existing.and_then(|hash| hash.get(&swap.field)).is_some_and(|value| *value == swap.held)
+            existing
+                .and_then(|hash| hash.get(&swap.field))
+                .is_some_and(|value| *value == *swap.held)
         };
         let mut pairs = IndexMap::new();
         let mut deleted = IndexSet::new();
@@ -325,7 +331,7 @@ impl Writer<'_> {
     ) -> Result<Reply, Error> {
         let hash = self.reader().collection::<Hash>(key)?;
         let old = match hash.and_then(|hash| hash.get(field)) {
-            Some(text) => Some(parse_integer(text).ok_or(Error::HashNotInteger)?),
+            Some(text) => Some(parse_integer(&text).ok_or(Error::HashNotInteger)?),
             None => None,
         };
         let sum = old.unwrap_or(0).checked_add(increment).ok_or(Error::Overflow)?;
@@ -347,7 +353,7 @@ impl Writer<'_> {
         let hash = self.reader().collection::<Hash>(key)?;
         let sum = match hash.and_then(|hash| hash.get(field)) {
             Some(text) => {
-                let old = Float::parse(text).ok_or(Error::HashNotFloat)?;
+                let old = Float::parse(&text).ok_or(Error::HashNotFloat)?;
                 old.checked_add(increment).ok_or(Error::NotFinite)?
             }
             None => increment,

@@ -3,3 +3,4 @@
 pub(super) mod field_expire;
 pub(super) mod fields;
 pub(super) mod hash;
+pub(super) mod pairs;

@@ -54,19 +54,19 @@ impl EncodedValue {
                 Self { kind: Kind::String, pieces: Box::new(std::iter::once(piece)) }
             }
             Value::List(list) => {
-                let (list, len) = (Arc::clone(list), list.len());
+                let (list, len) = (list.clone(), list.len());
                 Self::elements(Kind::List, (Vec::new(), len), len, move |piece, pos| {
-                    list.get(pos).into_iter().for_each(|element| put_text(piece, element));
+                    list.get(pos).into_iter().for_each(|element| put_text(piece, &element));
                 })
             }
             Value::Set(set) => {
-                let (set, len) = (Arc::clone(set), set.len());
+                let (set, len) = (set.clone(), set.len());
                 Self::elements(Kind::Set, (Vec::new(), len), len, move |piece, pos| {
                     set.at(pos).into_iter().for_each(|member| put_text(piece, &member));
                 })
             }
             Value::Sorted(set) => {
-                let (set, len) = (Arc::clone(set), set.len());
+                let (set, len) = (set.clone(), set.len());
                 Self::elements(Kind::Sorted, (Vec::new(), len), len, move |piece, rank| {
                     if let Some((member, score)) = set.at_rank(rank) {
                         put_text(piece, member);
@@ -74,7 +74,7 @@ impl EncodedValue {
                     }
                 })
             }
-            Value::Hash(hash) => Self::hash(Arc::clone(hash), clocks),
+            Value::Hash(hash) => Self::hash(hash.clone(), clocks),
             Value::Stream(stream) => {
                 let stream = Arc::clone(stream);
                 let encode = move || {
@@ -87,7 +87,7 @@ impl EncodedValue {
         }
     }
 
-    fn hash(hash: Arc<Hash>, clocks: Clocks) -> Self {
+    fn hash(hash: Hash, clocks: Clocks) -> Self {
         let len = hash.len();
         let count = hash.len().saturating_sub(hash.expired_count(clocks));
         let instant = move |at| clocks.instant(at).as_millis();
@@ -100,11 +100,11 @@ impl EncodedValue {
             match (hash.live_at(pos, clocks), first) {
                 (None, _) => {}
                 (Some((field, value)), None) => {
-                    put_text(piece, field);
-                    put_text(piece, value);
+                    put_text(piece, &field);
+                    put_text(piece, &value);
                 }
                 (Some((field, value)), Some(first)) => {
-                    put_field(piece, first, field, value, hash.deadline(field).map(instant));
+                    put_field(piece, first, &field, &value, hash.deadline(&field).map(instant));
                 }
             }
         })
@@ -154,35 +154,31 @@ pub(crate) fn payload(value: &Value, clocks: Clocks) -> Vec<u8> {
 pub(crate) fn load(value: &rdb::Value, clocks: Clocks) -> Result<Value, Error> {
     Ok(match value {
         rdb::Value::String(text) => Value::String(text.into()),
-        rdb::Value::List(elements) => {
-            let mut list = List::default();
-            elements.iter().for_each(|element| list.push_back(element.clone()));
-            Value::List(Arc::new(list))
-        }
+        rdb::Value::List(elements) => Value::List(List::from(&elements[..])),
         rdb::Value::Set(members) => {
             let mut set = Set::default();
             for member in members {
                 set.insert(member);
             }
-            Value::Set(Arc::new(set))
+            Value::Set(set)
         }
         rdb::Value::Sorted(members) => {
             let mut set = SortedSet::default();
             for (member, score) in members {
                 set.insert(member, *score);
             }
-            Value::Sorted(Arc::new(set))
+            Value::Sorted(set)
         }
         rdb::Value::Hash(fields) => {
             let mut hash = Hash::default();
             for rdb::Field { name, value, deadline } in fields {
-                hash.insert(name.clone(), value.clone());
+                hash.insert(name, value);
                 let at = deadline.map(|at| Expiry::At(i64::try_from(at).unwrap_or(i64::MAX)));
                 if let Some(at) = at {
                     hash.set_deadline(name, Some(clocks.deadline(at)));
                 }
             }
-            Value::Hash(Arc::new(hash))
+            Value::Hash(hash)
         }
         rdb::Value::Stream(stream) => {
             Value::Stream(Arc::new(streams::dump::from_rdb(stream, clocks)?))

@@ -26,7 +26,8 @@ const LISTPACK_MEMBERS_MAX: usize = 128;
 /// Redis shares the integers below this value. Source: Redis 7.2, `OBJ_SHARED_INTEGERS`.
 const SHARED_INTEGERS: i64 = 10_000;
 
-/// Overheads in bytes for `MEMORY USAGE`. A key's covers its shard entry, record and index slot.
+/// Overheads in bytes for `MEMORY USAGE` below level 6. From then on it replies with the size that
+/// counts towards the limit.
 const KEY_COST: u64 = 128;
 
 const ELEMENT_COST: u64 = 48;
@@ -55,6 +56,9 @@ impl Reader<'_> {
                 reply_for(key, &|_| self.access_reply(key, Criterion::Frequency))
             }
             InspectCommand::Memory { key, samples } => reply_for(key, &|record| {
+                if self.keyspace.level >= Level::V0_9 {
+                    return Reply::integer(record.footprint(key, self.keyspace.level));
+                }
                 let bytes = memory(&record.value, *samples).saturating_add(key.len() as u64);
                 Reply::integer(bytes.saturating_add(KEY_COST))
             }),
@@ -85,10 +89,8 @@ fn encoding(value: &Value) -> &'static str {
                 (false, _) => "hashtable",
             }
         }
-        Value::Set(set) => match &**set {
-            Set::Integers(_) => "intset",
-            Set::Members(_) => "hashtable",
-        },
+        Value::Set(Set::Integers(_)) => "intset",
+        Value::Set(_) => "hashtable",
         Value::List(_) => "quicklist",
         Value::Stream(_) => "stream",
         Value::Sorted(set) => {
@@ -110,21 +112,18 @@ fn is_shared(value: &Value) -> bool {
 fn memory(value: &Value, samples: u64) -> u64 {
     let measured = usize::try_from(samples).ok().filter(|samples| *samples > 0);
     let measured = measured.unwrap_or(usize::MAX);
-    let cost = |bytes: &Bytes| ELEMENT_COST.saturating_add(bytes.len() as u64);
+    let cost = |bytes: &[u8]| ELEMENT_COST.saturating_add(bytes.len() as u64);
     match value {
         Value::String(text) => text.len() as u64,
-        Value::Set(set) => match &**set {
-            Set::Integers(numbers) => INTEGER_COST.saturating_mul(numbers.len() as u64),
-            Set::Members(members) => {
-                let costs = members.iter().map(|(member, ())| cost(member));
-                extrapolate(costs.take(measured), members.len())
-            }
-        },
+        Value::Set(Set::Integers(numbers)) => INTEGER_COST.saturating_mul(numbers.len() as u64),
+        Value::Set(set) => extrapolate(set.iter().take(measured).map(|it| cost(&it)), set.len()),
         Value::Hash(hash) => {
-            let costs = hash.iter().map(|(field, value)| cost(field).saturating_add(cost(value)));
+            let costs = hash.iter().map(|(field, value)| cost(&field).saturating_add(cost(&value)));
             extrapolate(costs.take(measured), hash.len())
         }
-        Value::List(list) => extrapolate(list.iter().take(measured).map(cost), list.len()),
+        Value::List(list) => {
+            extrapolate(list.iter().take(measured).map(|it| cost(&it)), list.len())
+        }
         Value::Stream(stream) => {
             let costs =
                 stream.blocks().map(|block| BLOCK_COST.saturating_add(block.bytes.len() as u64));

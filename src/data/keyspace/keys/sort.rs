@@ -15,6 +15,7 @@ use crate::command::sort::SortQuery;
 use crate::command::{Error, Reply, SortCommand};
 use crate::keyspace::What;
 use crate::keyspace::answer::{ELEMENTS_MAX, LazyReply};
+use crate::keyspace::collections::element::Element;
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::shards::{Database, Shard, shard_of};
@@ -127,7 +128,7 @@ impl Writer<'_> {
             return Ok(Reply::Integer(0));
         }
         let text = |reply| if let Reply::Bulk(text) = reply { text } else { Bytes::new() };
-        let list: List = items.into_iter().map(text).collect();
+        let list = List::from(&items.into_iter().map(text).collect::<Vec<_>>()[..]);
         let len = list.len();
         let value = list.into_value();
         self.check_value(destination, &value)?;
@@ -149,7 +150,7 @@ fn elements(value: Option<Value>, range: Range<usize>, is_reversed: bool) -> Ele
         Some(Value::List(list)) => {
             let last = list.len().saturating_sub(1);
             let pos = move |pos: usize| if is_reversed { last - pos } else { pos };
-            Box::new(range.filter_map(move |at| list.get(pos(at)).cloned()))
+            Box::new(range.filter_map(move |at| list.get(pos(at)).map(Element::bytes)))
         }
         Some(Value::Set(set)) => Box::new(range.filter_map(move |pos| set.at(pos))),
         Some(Value::Sorted(set)) => {
@@ -307,7 +308,7 @@ impl KeyLookup {
         match (&record.value, field) {
             _ if !record.is_live(self.clocks) => None,
             (Value::String(text), None) => Some(text.bytes()),
-            (Value::Hash(hash), Some(field)) => hash.live(field, self.clocks).cloned(),
+            (Value::Hash(hash), Some(field)) => hash.live(field, self.clocks).map(Element::bytes),
             _ => None,
         }
     }

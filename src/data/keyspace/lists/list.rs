@@ -12,6 +12,7 @@ use crate::command::list::End;
 use crate::command::{Error, ListCommand, Reply};
 use crate::keyspace::What;
 use crate::keyspace::answer::LazyReply;
+use crate::keyspace::collections::element::Element;
 use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::{Collection, List};
 
@@ -29,7 +30,7 @@ impl Reader<'_> {
                     return Ok(Reply::Nil);
                 };
                 let pos = resolve_index(index.ok_or(Error::NotInteger)?, list.len());
-                Ok(Reply::bulk_or_nil(pos.and_then(|pos| list.get(pos)).cloned()))
+                Ok(Reply::bulk_or_nil(pos.and_then(|pos| list.get(pos)).map(Element::bytes)))
             }
             ListCommand::Position { key, element, rank, count, compared_max } => {
                 let Some(list) = self.collection::<List>(key)? else {
@@ -61,9 +62,11 @@ impl Reader<'_> {
     }
 
     pub(crate) fn list_range(&self, key: &[u8], start: i64, stop: i64) -> Result<LazyReply, Error> {
-        let list = self.shared::<List>(key)?.cloned().unwrap_or_default();
+        let list = self.collection::<List>(key)?.cloned().unwrap_or_default();
         let indexes = range(start, stop, list.len());
-        let elements = indexes.map(move |pos| list.get(pos).cloned().map(Reply::Bulk));
+        let buffer = (indexes.len() > list.len() / 2).then(|| list.buffer()).flatten();
+        let elements =
+            indexes.map(move |pos| Some(Reply::Bulk(list.get(pos)?.bytes_in(buffer.as_ref()))));
         Ok(LazyReply::new(Reply::Array, elements))
     }
 }
@@ -118,9 +121,7 @@ impl Writer<'_> {
         missing: IfMissing,
     ) -> Result<Reply, Error> {
         let len = self.edit(key, missing, Some(push_event(end)), |list: &mut List| {
-            for element in elements {
-                push(list, end, element.clone());
-            }
+            list.push(end, elements);
             Ok((list.len(), Change::Changed))
         })?;
         Ok(Reply::count(len.unwrap_or(0)))
@@ -142,8 +143,7 @@ impl Writer<'_> {
             return Ok(Vec::new());
         }
         let items = self.edit(key, IfMissing::Skip, Some(pop_event(end)), |list: &mut List| {
-            let count = usize::try_from(count).unwrap_or(usize::MAX).min(list.len());
-            let items: Vec<_> = (0..count).filter_map(|_| pop(list, end)).collect();
+            let items = list.pop(end, usize::try_from(count).unwrap_or(usize::MAX));
             Ok((items.into_iter().map(Reply::Bulk).collect(), Change::Changed))
         })?;
         Ok(items.unwrap_or_default())
@@ -196,11 +196,11 @@ impl Writer<'_> {
         }
         reader.collection::<List>(destination)?;
         let moved = self.edit(source, IfMissing::Skip, None, |list: &mut List| {
-            let moved = pop(list, from);
-            if let Some(element) = moved.clone().filter(|_| source == destination) {
-                push(list, to, element);
+            let mut moved = list.pop(from, 1);
+            if source == destination {
+                list.push(to, &moved);
             }
-            Ok((moved, Change::Changed))
+            Ok((moved.pop(), Change::Changed))
         })?;
         let moved = moved.flatten();
         if let Some(element) = moved.clone().filter(|_| source != destination) {
@@ -225,7 +225,7 @@ impl Writer<'_> {
         let index = index.ok_or(Error::NotInteger)?;
         let pos = resolve_index(index, list.len()).ok_or(Error::IndexOutOfRange)?;
         self.edit(key, IfMissing::Skip, Some(What::SetElement), |list: &mut List| {
-            list.replace(pos, element.clone()).ok_or(Error::IndexOutOfRange)?;
+            list.replace(pos, element).ok_or(Error::IndexOutOfRange)?;
             Ok(((), Change::Changed))
         })?;
         Ok(Reply::Ok)
@@ -241,11 +241,11 @@ impl Writer<'_> {
         let Some(list) = self.reader().collection::<List>(key)? else {
             return Ok(Reply::Integer(0));
         };
-        let Some(pos) = list.iter().position(|item| item == pivot) else {
+        let Some(pos) = list.iter().position(|item| *item == **pivot) else {
             return Ok(Reply::Integer(-1));
         };
         let len = self.edit(key, IfMissing::Skip, Some(What::Insert), |list: &mut List| {
-            list.insert(pos.saturating_add(usize::from(after)).min(list.len()), element.clone());
+            list.insert(pos.saturating_add(usize::from(after)).min(list.len()), element);
             Ok((list.len(), Change::Changed))
         })?;
         Ok(Reply::count(len.unwrap_or(0)))
@@ -254,7 +254,7 @@ impl Writer<'_> {
     fn list_remove(&mut self, key: &Bytes, count: i64, element: &Bytes) -> Result<Reply, Error> {
         let list = self.reader().collection::<List>(key)?;
         let elements = list.into_iter().flat_map(List::iter);
-        let equal = elements.filter(|equal| *equal == element).count();
+        let equal = elements.filter(|equal| **equal == **element).count();
         if equal == 0 {
             return Ok(Reply::Integer(0));
         }
@@ -265,7 +265,7 @@ impl Writer<'_> {
         let mut to_remove = removed;
         self.edit(key, IfMissing::Skip, Some(What::RemoveElements), |list: &mut List| {
             list.retain(|item| {
-                if item != element || to_remove == 0 {
+                if *item != **element || to_remove == 0 {
                     return true;
                 }
                 if to_skip > 0 {
@@ -289,7 +289,7 @@ impl Writer<'_> {
             let ends = self.edit(key, IfMissing::Skip, Some(What::Trim), |list: &mut List| {
                 Ok((list.trim(kept), Change::Changed))
             })?;
-            let ends = ends.into_iter().flatten().map(Collection::into_value);
+            let ends = ends.flatten().into_iter().flatten().map(Collection::into_value);
             ends.for_each(|end| self.keyspace.removed.add_value(end));
         } else {
             self.notify(key, What::Trim);
@@ -309,20 +309,6 @@ const fn pop_event(end: End) -> What {
     match end {
         End::Left => What::PopLeft,
         End::Right => What::PopRight,
-    }
-}
-
-fn push(list: &mut List, end: End, element: Bytes) {
-    match end {
-        End::Left => list.push_front(element),
-        End::Right => list.push_back(element),
-    }
-}
-
-fn pop(list: &mut List, end: End) -> Option<Bytes> {
-    match end {
-        End::Left => list.pop_front(),
-        End::Right => list.pop_back(),
     }
 }
 
@@ -360,6 +346,6 @@ fn positions<'a>(
     (0..len)
         .map(move |step| if rank < 0 { len - 1 - step } else { step })
         .take(compared_max.unwrap_or(usize::MAX))
-        .filter(move |pos| list.get(*pos) == Some(element))
+        .filter(move |pos| list.get(*pos) == Some(Element::Shared(element)))
         .skip(usize::try_from(to_skip).unwrap_or(usize::MAX))
 }

@@ -14,7 +14,9 @@ use quorate_base::time::Timestamp;
 use super::value::{Collection, Record, Value};
 use crate::command::{Error, Reply};
 use crate::keyspace::KeyStats;
+use crate::keyspace::cost::footprint::sizes;
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::streams::entries::Stream;
 use crate::keyspace::{Keyspace, Owner, What};
 
 /// Reads the keys of one database.
@@ -89,22 +91,21 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns the collection at `key`. Except for a stream, it is cheap to clone, and the clone
+    /// can be read without the state's lock. Writes are copy-on-write while such a clone exists.
     pub(crate) fn collection<C: Collection + 'a>(
         &self,
         key: &[u8],
     ) -> Result<Option<&'a C>, Error> {
-        Ok(self.shared(key)?.map(|collection| &**collection))
+        self.record(key).map(|record| C::of(&record.value).ok_or(Error::WrongType)).transpose()
     }
 
-    /// Like [`Self::collection`], but the `Arc` can be cloned and read without the state's lock.
-    /// Writes are copy-on-write while such a clone exists.
-    pub(crate) fn shared<C: Collection + 'a>(
-        &self,
-        key: &[u8],
-    ) -> Result<Option<&'a Arc<C>>, Error> {
-        match self.record(key) {
+    /// Like [`Self::collection`], but returns a stream that is cheap to clone.
+    pub(crate) fn shared_stream(&self, key: &[u8]) -> Result<Option<&'a Arc<Stream>>, Error> {
+        match self.record(key).map(|record| &record.value) {
             None => Ok(None),
-            Some(record) => C::shared(&record.value).map(Some).ok_or(Error::WrongType),
+            Some(Value::Stream(stream)) => Ok(Some(stream)),
+            Some(_) => Err(Error::WrongType),
         }
     }
 }
@@ -300,9 +301,9 @@ impl Writer<'_> {
         });
         let Some(slot) = slot else { return Ok(None) };
         let before = slot.value.first_due();
-        let size_before = slot.value.footprint();
+        let size_before = sizes(|level| slot.value.footprint(level));
         let edited = edit(slot.value);
-        let size_after = slot.value.footprint();
+        let size_after = sizes(|level| slot.value.footprint(level));
         if matches!(edited, Ok((_, Change::Changed))) {
             *slot.revision = revision;
             self.keyspace.follows.edited(self.database, key, slot.value);

@@ -14,7 +14,7 @@ use super::value::{Record, Value};
 use crate::keyspace::Size;
 use crate::keyspace::collections::table::Table;
 use crate::keyspace::collections::text::Text;
-use crate::keyspace::cost::footprint::Footprint;
+use crate::keyspace::cost::footprint::Footprints;
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
 use crate::keyspace::expiry::index::Deadlines;
 use crate::keyspace::hashes::fields::FirstDue;
@@ -31,7 +31,7 @@ pub(crate) struct Database {
     len: usize,
     pub(crate) type_counts: TypeCounts,
     /// The size of all records. Code that edits a value in place must update it.
-    pub(crate) footprint: Footprint,
+    pub(crate) footprint: Footprints,
     /// Every key that has a deadline.
     pub(crate) deadlines: Deadlines,
     /// Every hash whose fields expire, with the earliest of their deadlines of each kind.
@@ -73,9 +73,9 @@ impl Database {
         let deadline = record.deadline();
         let fields = record.value.first_due();
         self.type_counts.add(record.value.type_name());
-        let size = record.footprint(key);
+        let size = record.sizes(key);
         let old = shard.insert(key.into(), record);
-        self.footprint.change(key, old.as_ref().map_or(0, |old| old.footprint(key)), size);
+        self.footprint.change(key, old.as_ref().map_or([0; 2], |old| old.sizes(key)), size);
         if let Some(old) = &old {
             self.type_counts.remove(old.value.type_name());
         } else {
@@ -91,7 +91,7 @@ impl Database {
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         let record = self.shard_mut(key)?.swap_remove(key)?;
         self.len -= 1;
-        self.footprint.change(key, record.footprint(key), 0);
+        self.footprint.change(key, record.sizes(key), [0; 2]);
         self.type_counts.remove(record.value.type_name());
         self.move_deadline(key, record.deadline(), None);
         self.set_first_due(key, record.value.first_due(), [None; 2]);
@@ -113,10 +113,10 @@ impl Database {
             return false;
         };
         let before = record.deadline();
-        let size_before = record.footprint(key);
+        let size_before = record.sizes(key);
         record.set_deadline(deadline);
         let after = record.deadline();
-        let size_after = record.footprint(key);
+        let size_after = record.sizes(key);
         self.footprint.change(key, size_before, size_after);
         self.move_deadline(key, before, after);
         true

@@ -58,8 +58,8 @@ impl Reader<'_> {
     }
 
     fn set_members(&self, key: &[u8]) -> Result<LazyReply, Error> {
-        let set = self.shared::<Set>(key)?.cloned().unwrap_or_default();
-        let members = (0..set.len()).map(move |pos| set.at(pos).map(Reply::Bulk));
+        let set = self.collection::<Set>(key)?.cloned().unwrap_or_default();
+        let members = set.into_shared().map(|member| member.map(Reply::Bulk));
         Ok(LazyReply::new(Reply::Set, members))
     }
 
@@ -69,7 +69,7 @@ impl Reader<'_> {
     }
 
     fn set_sample(&self, key: &Bytes, count: i64) -> Result<LazyReply, Error> {
-        let set = self.shared::<Set>(key)?.cloned().unwrap_or_default();
+        let set = self.collection::<Set>(key)?.cloned().unwrap_or_default();
         let random = self.random();
         let len = set.len();
         let wanted = count.unsigned_abs();
@@ -83,8 +83,8 @@ impl Reader<'_> {
     }
 
     fn set_scan(&self, key: &Bytes, page: &Page) -> Result<LazyReply, Error> {
-        let set = self.shared::<Set>(key)?.cloned().unwrap_or_default();
-        let is_one_page = matches!(*set, Set::Integers(_)) || set.len() <= walk::ONE_PAGE_MAX;
+        let set = self.collection::<Set>(key)?.cloned().unwrap_or_default();
+        let is_one_page = matches!(set, Set::Integers(_)) || set.len() <= walk::ONE_PAGE_MAX;
         let len = set.len();
         let member = move |pos| set.at(pos).map(|member| [member]);
         Ok(walk::scan_page(page, len, is_one_page, member))

@@ -2,8 +2,6 @@
 //!
 //! Invariant: the type of every key is checked before anything is returned.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use crate::command::set_algebra::{AlgebraCommand, Combination};
@@ -14,7 +12,7 @@ use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::value::Set;
 
 /// The input sets of a command, with `None` for a missing key.
-type Sets = Vec<Option<Arc<Set>>>;
+type Sets = Vec<Option<Set>>;
 
 impl Reader<'_> {
     pub(crate) fn set_algebra(&self, command: &AlgebraCommand) -> Result<Reply, Error> {
@@ -42,7 +40,7 @@ impl Reader<'_> {
     }
 
     fn sets(&self, keys: &[Bytes]) -> Result<Sets, Error> {
-        keys.iter().map(|key| Ok(self.shared(key)?.cloned())).collect()
+        keys.iter().map(|key| Ok(self.collection::<Set>(key)?.cloned())).collect()
     }
 
     fn intersection(
@@ -106,7 +104,7 @@ fn candidates(how: Combination, sets: Sets) -> Box<dyn Iterator<Item = Option<By
         Combination::Intersection => {
             let sets: Option<Vec<_>> = sets.into_iter().collect();
             let mut sets = sets.unwrap_or_default();
-            sets.sort_by_key(|set| set.len());
+            sets.sort_by_key(Set::len);
             let mut sets = sets.into_iter();
             let smallest = sets.next().unwrap_or_default();
             let in_all =
@@ -123,6 +121,6 @@ fn candidates(how: Combination, sets: Sets) -> Box<dyn Iterator<Item = Option<By
     }
 }
 
-fn members(set: Arc<Set>) -> impl Iterator<Item = Bytes> + Send {
+fn members(set: Set) -> impl Iterator<Item = Bytes> + Send {
     (0..set.len()).map_while(move |pos| set.at(pos))
 }

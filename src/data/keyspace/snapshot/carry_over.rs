@@ -146,7 +146,8 @@ impl Keyspace {
         let restore = KeyCommand::Restore { key: key.clone(), value, expiry, replace: false };
         let request = Request::One(Operation::new(database, restore.into()));
         // The leader evicts in advance based on the request's size, so reserve at least that.
-        let size = record.footprint(key).max(cost_of(1, KEY_COST, codec::size_of(&request)));
+        let size =
+            record.footprint(key, self.level).max(cost_of(1, KEY_COST, codec::size_of(&request)));
         Some((Carry::Request(request), size))
     }
 

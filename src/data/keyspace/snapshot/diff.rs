@@ -3,8 +3,6 @@
 //! Skips all data that the snapshots share. Invariant: the earlier snapshot plus the changes has
 //! the keys of the later one, whatever caused the changes.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::Snapshot;
@@ -104,11 +102,6 @@ fn is_same(old: &Record, new: &Record) -> bool {
     old.deadline() == new.deadline()
         && match (&old.value, &new.value) {
             (Value::String(old), Value::String(new)) => std::ptr::eq(&**old, &**new) || old == new,
-            (Value::Set(old), Value::Set(new)) => Arc::ptr_eq(old, new),
-            (Value::Hash(old), Value::Hash(new)) => Arc::ptr_eq(old, new),
-            (Value::List(old), Value::List(new)) => Arc::ptr_eq(old, new),
-            (Value::Sorted(old), Value::Sorted(new)) => Arc::ptr_eq(old, new),
-            (Value::Stream(old), Value::Stream(new)) => Arc::ptr_eq(old, new),
-            _ => false,
+            (old, new) => old.address() == new.address(),
         }
 }

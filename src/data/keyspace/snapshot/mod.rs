@@ -460,29 +460,30 @@ fn record_items<'a>(key: &Text, record: &'a Record) -> impl Iterator<Item = Item
             let item = Item::String { key, deadline, revision, value: value.bytes() };
             return marker.into_iter().chain([item]).chain(None.into_iter().flatten());
         }
-        Value::Set(set) => match &**set {
-            Set::Integers(numbers) => {
-                (Kind::Integers, Box::new(numbers.iter().copied().map(Item::Integer)))
-            }
-            Set::Members(members) => (
-                Kind::Members,
-                Box::new(members.iter().map(|(member, ())| Item::Member(member.clone()))),
-            ),
-        },
+        Value::Set(Set::Integers(numbers)) => {
+            (Kind::Integers, Box::new(numbers.iter().map(Item::Integer)))
+        }
+        Value::Set(set) => {
+            (Kind::Members, Box::new(set.clone().into_shared().flatten().map(Item::Member)))
+        }
         Value::Hash(hash) => {
-            let fields = hash.iter().map(|(field, value)| {
-                let (deadline, is_unix) = match hash.deadline(field) {
-                    None => return Item::Field(field.clone(), value.clone()),
+            let buffer = hash.buffer();
+            let fields = hash.iter().map(move |pair| {
+                let [field, value] = <[_; 2]>::from(pair).map(|it| it.bytes_in(buffer.as_ref()));
+                let (deadline, is_unix) = match hash.deadline(&field) {
+                    None => return Item::Field(field, value),
                     Some(Deadline::Steady(at)) => (at, false),
                     Some(Deadline::Unix(at)) => (at, true),
                 };
-                let field = field.clone();
-                let value = value.clone();
                 Item::Expiring { field, value, deadline, is_unix }
             });
             (Kind::Hash, Box::new(fields))
         }
-        Value::List(list) => (Kind::List, Box::new(list.iter().cloned().map(Item::Member))),
+        Value::List(list) => {
+            let buffer = list.buffer();
+            let elements = list.iter().map(move |it| Item::Member(it.bytes_in(buffer.as_ref())));
+            (Kind::List, Box::new(elements))
+        }
         Value::Sorted(set) => {
             let scored = |(member, score)| Item::Scored(Bytes::copy_from_slice(member), score);
             (Kind::Sorted, Box::new(set.iter().map(scored)))

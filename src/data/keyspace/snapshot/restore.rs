@@ -13,13 +13,16 @@ use quorate_base::time::Timestamp;
 use super::{Item, Kind, Part};
 use crate::command::arguments::parse_integer;
 use crate::command::entry::SessionRole;
+use crate::command::list::End;
 use crate::command::{Level, Reply};
 use crate::keyspace::bound::stakes::{Stake, ValuePath};
-use crate::keyspace::collections::table::Table;
+use crate::keyspace::collections::element::Element;
+use crate::keyspace::collections::integers::Integers;
 use crate::keyspace::expiry::deadline::Deadline;
 use crate::keyspace::records::shards::{extend_hash, hash_of};
 use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
 use crate::keyspace::session::{ServedWait, Session};
+use crate::keyspace::sets::members::INTEGERS_MAX;
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::streams::restore::StreamParts;
 use crate::keyspace::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed};
@@ -126,8 +129,8 @@ struct ReplyBatch {
 
 #[derive(Debug)]
 enum Elements {
-    Integers(Vec<i64>),
-    Members(Table<()>),
+    Integers(Integers),
+    Members(Set),
     Hash(Hash),
     List(List),
     Sorted(SortedSet),
@@ -433,7 +436,7 @@ impl Restore {
         };
         let text = match (&record.value, &path.element) {
             (Value::String(text), None) => Some(&text[..]),
-            (Value::Hash(hash), Some(field)) => hash.get(field).map(|text| &text[..]),
+            (Value::Hash(hash), Some(field)) => hash.get(field).map(Element::as_slice),
             _ => None,
         };
         let is_valid = match (&stake, text) {
@@ -538,8 +541,8 @@ fn finish_batch(session: &mut Session, batch: &mut Option<ReplyBatch>) {
 impl From<Kind> for Elements {
     fn from(kind: Kind) -> Self {
         match kind {
-            Kind::Integers => Self::Integers(Vec::new()),
-            Kind::Members => Self::Members(Table::default()),
+            Kind::Integers => Self::Integers(Integers::default()),
+            Kind::Members => Self::Members(Set::unsorted()),
             Kind::Hash => Self::Hash(Hash::default()),
             Kind::List => Self::List(List::default()),
             Kind::Sorted => Self::Sorted(SortedSet::default()),
@@ -553,19 +556,23 @@ impl Elements {
     fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
         let is_new = match (self, item) {
             (Self::Integers(numbers), Item::Integer(number)) => {
-                let is_new = numbers.last().is_none_or(|last| *last < number);
-                numbers.push(number);
+                let len = numbers.len();
+                if len == INTEGERS_MAX {
+                    return Err("holds too many sorted integers");
+                }
+                let is_new = len == 0 || numbers.get(len - 1) < Some(number);
+                numbers.insert(len, number);
                 is_new
             }
-            (Self::Members(members), Item::Member(member)) => members.insert(member, ()).is_none(),
+            (Self::Members(members), Item::Member(member)) => members.insert(&member),
             (Self::List(list), Item::Member(element)) => {
-                list.push_back(element);
+                list.push(End::Right, &[element]);
                 true
             }
-            (Self::Hash(hash), Item::Field(field, value)) => hash.insert(field, value).is_none(),
+            (Self::Hash(hash), Item::Field(field, value)) => hash.insert(&field, &value),
             (Self::Hash(hash), Item::Expiring { field, value, deadline, is_unix }) => {
                 let kind = if is_unix { Deadline::Unix } else { Deadline::Steady };
-                let is_new = hash.insert(field.clone(), value).is_none();
+                let is_new = hash.insert(&field, &value);
                 hash.set_deadline(&field, Some(kind(deadline)));
                 is_new
             }
@@ -582,14 +589,12 @@ impl Elements {
     fn into_value(self) -> Option<Value> {
         match self {
             Self::Integers(numbers) => {
-                (!numbers.is_empty()).then(|| Value::Set(Arc::new(Set::Integers(numbers))))
+                (numbers.len() > 0).then_some(Value::Set(Set::Integers(numbers)))
             }
-            Self::Members(members) => {
-                (members.len() > 0).then(|| Value::Set(Arc::new(Set::Members(members))))
-            }
-            Self::Hash(hash) => (hash.len() > 0).then(|| Value::Hash(Arc::new(hash))),
-            Self::List(list) => (list.len() > 0).then(|| Value::List(Arc::new(list))),
-            Self::Sorted(set) => (set.len() > 0).then(|| Value::Sorted(Arc::new(set))),
+            Self::Members(set) => (set.len() > 0).then_some(Value::Set(set)),
+            Self::Hash(hash) => (hash.len() > 0).then_some(Value::Hash(hash)),
+            Self::List(list) => (list.len() > 0).then_some(Value::List(list)),
+            Self::Sorted(set) => (set.len() > 0).then_some(Value::Sorted(set)),
             Self::Stream(parts) => parts.into_value(),
         }
     }

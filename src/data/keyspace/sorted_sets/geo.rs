@@ -3,8 +3,6 @@
 //! `geo_search.rs` finds the members. Invariant: a stored distance is never NaN, and is the same on
 //! every machine.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::geo_search::{self, Area, GeoMatch};
@@ -62,15 +60,15 @@ impl Reader<'_> {
     }
 
     /// Returns the sorted set and the area to search, or `None` if the key does not exist.
-    fn geo_area(&self, search: &Search) -> Result<Option<(Arc<SortedSet>, Area)>, Error> {
-        let Some(set) = self.shared::<SortedSet>(&search.key)? else { return Ok(None) };
+    fn geo_area(&self, search: &Search) -> Result<Option<(SortedSet, Area)>, Error> {
+        let Some(set) = self.collection::<SortedSet>(&search.key)? else { return Ok(None) };
         let center = match &search.center {
             Center::Point(point) => *point,
             Center::Member(member) => point_of(set, member)
                 .ok_or(Error::text("ERR could not decode requested zset member"))?,
         };
         let area = Area { center, shape: search.shape, unit: search.unit.meters() };
-        Ok(Some((Arc::clone(set), area)))
+        Ok(Some((set.clone(), area)))
     }
 
     fn geo_search(

@@ -5,7 +5,6 @@
 //! Source: Redis 7.2, `geohash_helper.c`.
 
 use std::ops::{Bound, Range};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_base::ordered::OrdMap;
@@ -149,14 +148,14 @@ pub(super) struct GeoMatch {
 
 /// Runs a search incrementally. Yields `None` for a step that only checks a candidate.
 pub(super) fn run(
-    set: Arc<SortedSet>,
+    set: SortedSet,
     area: Area,
     search: &Search,
 ) -> impl Iterator<Item = Option<GeoMatch>> + Send + use<> {
     let Search { is_descending, count, is_any, .. } = *search;
     let limit = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
     let cells = area.candidates(&set).into_iter();
-    let mut candidates = cells.flat_map(move |ranks| RankIter::new(Arc::clone(&set), ranks, false));
+    let mut candidates = cells.flat_map(move |ranks| RankIter::new(set.clone(), ranks, false));
     // Ordered by distance, then by discovery.
     let mut best = OrdMap::<(u64, usize), GeoMatch>::new();
     let mut count = 0_usize;

@@ -1,22 +1,35 @@
 //! A sorted set value: members with scores, found by name and by rank.
 //!
 //! The order is by score, then by member. Each member is stored once, in a table in insertion
-//! order, so a scan never misses a member whose score changes. The rank tree refers to positions in
-//! that table. Invariants: each position has one rank, with the same score; no score is NaN.
+//! order, so a scan never misses a member whose score changes. The ranks refer to positions in that
+//! table. Invariants: each position has one rank, with the same score; no score is NaN; a packed and
+//! a large set have the same table order after the same changes.
 
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};
-use std::sync::Arc;
 
 use bytes::Bytes;
+use triomphe::Arc;
 
 use crate::command::sorted_set::{Query, Span};
+use crate::keyspace::collections::integers;
+use crate::keyspace::collections::packed::Packed;
 use crate::keyspace::collections::rank_tree::RankTree;
 use crate::keyspace::collections::table::Table;
-use crate::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
+use crate::keyspace::cost::shape::{SORTED, Shape};
+
+#[derive(Clone, Debug)]
+pub(crate) enum SortedSet {
+    /// Each row has a member and its encoded score.
+    Packed(Packed<2, 2>),
+    Large(Arc<Large>),
+}
+
+/// The column of a packed set that has the position of each rank.
+const ORDER: usize = 1;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SortedSet {
+pub(crate) struct Large {
     members: Table<f64, Box<[u8]>>,
     order: RankTree<RankEntry>,
 }
@@ -28,40 +41,103 @@ struct RankEntry {
     pos: usize,
 }
 
+impl Default for SortedSet {
+    fn default() -> Self {
+        Self::Packed(Packed::default())
+    }
+}
+
 /// Sets are equal if they have the same members and scores in the same table order.
 impl PartialEq for SortedSet {
     fn eq(&self, other: &Self) -> bool {
-        self.members == other.members
+        self.iter().eq(other.iter())
     }
+}
+
+/// Returns the bytes of a score and how many of them to store: fewer than 8 for most integers.
+#[expect(clippy::cast_possible_truncation, reason = "the integer is used only if it is exact")]
+fn encode(score: f64) -> ([u8; 8], usize) {
+    let whole = score as i64;
+    match integers::width_of(whole) {
+        width @ ..8 if whole as f64 == score => (whole.to_le_bytes(), width),
+        _ => (score.to_le_bytes(), 8),
+    }
+}
+
+fn decode(bytes: &[u8]) -> f64 {
+    bytes.try_into().map_or_else(|_| integers::read(bytes) as f64, f64::from_le_bytes)
+}
+
+/// Returns a position as a cell of [`ORDER`].
+fn cell(pos: usize) -> u8 {
+    u8::try_from(pos).expect("a packed set has fewer than 256 members")
 }
 
 impl SortedSet {
     pub(crate) fn len(&self) -> usize {
-        self.members.len()
+        self.shape().len
     }
 
-    pub(crate) fn footprint(&self) -> u64 {
-        cost_of(self.len(), ELEMENT_COST, self.members.key_bytes())
+    pub(crate) fn shape(&self) -> Shape {
+        let (len, bytes) = match self {
+            Self::Packed(rows) => (rows.len(), rows.key_bytes()),
+            Self::Large(large) => (large.members.len(), large.members.key_bytes()),
+        };
+        Shape { kind: &SORTED, len, bytes }
+    }
+
+    pub(crate) fn address(&self) -> usize {
+        match self {
+            Self::Packed(rows) => rows.address(),
+            Self::Large(large) => large.as_ptr().addr(),
+        }
+    }
+
+    fn position_of(&self, member: &[u8]) -> Option<usize> {
+        match self {
+            Self::Packed(rows) => rows.find(member),
+            Self::Large(large) => large.members.position_of(member),
+        }
     }
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
-        self.members.get(member).copied()
+        self.at(self.position_of(member)?).map(|(_, score)| score)
     }
 
     /// Returns the member at table position `pos`.
     pub(crate) fn at(&self, pos: usize) -> Option<(&[u8], f64)> {
-        self.members.get_index(pos).map(|(member, score)| (&**member, *score))
+        match self {
+            Self::Packed(rows) => rows.row(pos).map(|[member, score]| (member, decode(score))),
+            Self::Large(it) => it.members.get_index(pos).map(|(member, score)| (&**member, *score)),
+        }
     }
 
     /// Iterates in table order, not by score.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], f64)> {
-        self.members.iter().map(|(member, score)| (&**member, *score))
+        (0..).map_while(|pos| self.at(pos))
+    }
+
+    fn position_at_rank(&self, rank: usize) -> Option<usize> {
+        match self {
+            Self::Packed(rows) => rows.column(ORDER).get(rank).map(|pos| usize::from(*pos)),
+            Self::Large(large) => large.order.items_from(rank).next().map(|entry| entry.pos),
+        }
     }
 
     /// Returns the member at `rank`, counted from the lowest score.
     pub(crate) fn at_rank(&self, rank: usize) -> Option<(&[u8], f64)> {
-        let (leaf, pos) = self.order.leaf(rank)?;
-        self.at(leaf.get(pos)?.pos)
+        self.at(self.position_at_rank(rank)?)
+    }
+
+    /// Returns the number of leading ranks for which `is_before` holds.
+    fn count_before(&self, is_before: impl Fn(&RankEntry) -> bool) -> usize {
+        match self {
+            Self::Packed(rows) => rows.column(ORDER).partition_point(|pos| {
+                let pos = usize::from(*pos);
+                self.at(pos).is_some_and(|(_, score)| is_before(&RankEntry { score, pos }))
+            }),
+            Self::Large(large) => large.order.count_before(is_before),
+        }
     }
 
     /// Returns the zero-based rank of `member`.
@@ -72,7 +148,7 @@ impl SortedSet {
 
     /// Returns the number of members that sort before `(score, member)`.
     fn rank_of(&self, score: f64, member: &[u8]) -> usize {
-        self.order.count_before(|entry| match entry.score.partial_cmp(&score) {
+        self.count_before(|entry| match entry.score.partial_cmp(&score) {
             Some(Ordering::Less) => true,
             Some(Ordering::Greater) => false,
             Some(Ordering::Equal) | None => self.name(entry) < member,
@@ -87,22 +163,57 @@ impl SortedSet {
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
         // Turns -0 into 0, as a small sorted set in Redis does.
         let score = score + 0.0;
-        let pos = self.members.position_of(member);
-        let old = pos.and_then(|pos| self.at(pos)).map(|(_, score)| score);
+        let found = self.position_of(member);
+        let old = found.and_then(|pos| self.at(pos)).map(|(_, score)| score);
         if score.is_nan() || old == Some(score) {
             return old;
         }
-        if let Some(old) = old {
-            self.order.remove(self.rank_of(old, member));
+        if found.is_none() {
+            self.make_room(member);
         }
-        let rank = self.rank_of(score, member);
-        let pos = pos.unwrap_or_else(|| self.members.len());
-        self.order.insert(rank, RankEntry { score, pos });
-        match self.members.value_mut(pos) {
-            Some(slot) => *slot = score,
-            None => drop(self.members.insert(member.into(), score)),
+        let pos = found.unwrap_or_else(|| self.len());
+        let from = old.map(|old| self.rank_of(old, member));
+        let to = self.rank_of(score, member) - usize::from(old.is_some_and(|old| old < score));
+        match self {
+            Self::Packed(rows) => {
+                let (bytes, len) = encode(score);
+                rows.put(found, [member, &bytes[..len]]);
+                rows.edit_column(ORDER, |order| {
+                    // A new row has added a cell at the end.
+                    match from.unwrap_or(pos) {
+                        from if from < to => order.copy_within(from + 1..=to, from),
+                        from => order.copy_within(to..from, to + 1),
+                    }
+                    order[to] = cell(pos);
+                });
+            }
+            Self::Large(large) => {
+                let Large { members, order } = Arc::make_mut(large);
+                if let Some(from) = from {
+                    order.remove(from);
+                }
+                order.insert(to, RankEntry { score, pos });
+                match members.value_mut(pos) {
+                    Some(slot) => *slot = score,
+                    None => drop(members.insert(member.into(), score)),
+                }
+            }
         }
         old
+    }
+
+    /// Unpacks the set unless it has room for a new member.
+    fn make_room(&mut self, member: &[u8]) {
+        if matches!(self, Self::Packed(_)) && !self.shape().plus(1, member.len()).can_be_packed() {
+            self.convert(Self::Large(Arc::default()));
+        }
+    }
+
+    /// Moves all members into `empty`, which then replaces the set.
+    fn convert(&mut self, empty: Self) {
+        for (member, score) in std::mem::replace(self, empty).iter() {
+            self.insert(member, score);
+        }
     }
 
     /// Removes a member and returns its score. The table's last member moves into its position.
@@ -112,17 +223,37 @@ impl SortedSet {
     }
 
     pub(crate) fn remove_rank(&mut self, rank: usize) -> Option<(Bytes, f64)> {
-        let RankEntry { pos, .. } = self.order.remove(rank)?;
-        let last = self.members.len().saturating_sub(1);
-        // The swap-remove below moves the last member, so repoint its rank entry first.
-        if pos != last
-            && let Some((member, score)) = self.at(last)
-        {
-            let rank = self.rank_of(score, member);
-            self.order.replace(rank, RankEntry { score, pos });
+        let pos = self.position_at_rank(rank)?;
+        let last = self.len() - 1;
+        // The swap-remove below moves the last member, so repoint its rank first.
+        let moved = self.at(last).filter(|_| pos != last);
+        let moved = moved.map(|(member, score)| (self.rank_of(score, member), score));
+        let removed = match self {
+            Self::Packed(rows) => {
+                let [member, score] = rows.row(pos)?;
+                let removed = (Bytes::copy_from_slice(member), decode(score));
+                rows.edit_column(ORDER, |order| {
+                    if let Some((rank, _)) = moved {
+                        order[rank] = cell(pos);
+                    }
+                    order.copy_within(rank + 1.., rank);
+                });
+                rows.swap_remove(pos);
+                return Some(removed);
+            }
+            Self::Large(large) => {
+                let Large { members, order } = Arc::make_mut(large);
+                if let Some((rank, score)) = moved {
+                    order.replace(rank, RankEntry { score, pos });
+                }
+                order.remove(rank);
+                members.swap_remove_index(pos).map(|(member, score)| (member.into(), score))
+            }
+        };
+        if self.shape().is_small() {
+            self.convert(Self::default());
         }
-        let (member, score) = self.members.swap_remove_index(pos)?;
-        Some((Bytes::from(member), score))
+        removed
     }
 
     pub(crate) fn ranks(&self, span: &Span) -> Range<usize> {
@@ -130,14 +261,14 @@ impl SortedSet {
             Span::Ranks(first, last) => return ranks_between(*first, *last, self.len()),
             Span::Scores(first, last) => {
                 let before = |bound: &Bound<f64>, is_end: bool| {
-                    self.order.count_before(|entry| comes_before(&entry.score, bound, is_end))
+                    self.count_before(|entry| comes_before(&entry.score, bound, is_end))
                 };
                 (before(first, false), before(last, true))
             }
             Span::Members(first, last) => {
                 let before = |bound: &Bound<Bytes>, is_end: bool| {
                     let bound = bound.as_ref().map(|name| &name[..]);
-                    self.order.count_before(|entry| comes_before(&self.name(entry), &bound, is_end))
+                    self.count_before(|entry| comes_before(&self.name(entry), &bound, is_end))
                 };
                 (before(first, false), before(last, true))
             }
@@ -189,10 +320,10 @@ fn ranks_between(first: i64, last: i64, len: usize) -> Range<usize> {
 /// An owning iterator over a rank range of a sorted set snapshot.
 #[derive(Debug)]
 pub(crate) struct RankIter {
-    set: Arc<SortedSet>,
+    set: SortedSet,
     ranks: Range<usize>,
     is_reversed: bool,
-    /// Prefetched entries, in reverse order.
+    /// Prefetched entries of a large set, in reverse order.
     buffer: Vec<RankEntry>,
 }
 
@@ -200,12 +331,13 @@ pub(crate) struct RankIter {
 const PREFETCH_LEN: usize = 64;
 
 impl RankIter {
-    pub(crate) const fn new(set: Arc<SortedSet>, ranks: Range<usize>, is_reversed: bool) -> Self {
+    pub(crate) const fn new(set: SortedSet, ranks: Range<usize>, is_reversed: bool) -> Self {
         Self { set, ranks, is_reversed, buffer: Vec::new() }
     }
 
     fn refill(&mut self) -> Option<()> {
         let Self { set, ranks, is_reversed, buffer } = self;
+        let SortedSet::Large(set) = set else { return None };
         let max = ranks.len().min(PREFETCH_LEN);
         let rank = if *is_reversed { ranks.end.checked_sub(1)? } else { ranks.start };
         let (leaf, pos) = set.order.leaf(rank).filter(|_| max > 0)?;
@@ -226,6 +358,11 @@ impl Iterator for RankIter {
     type Item = (Bytes, f64);
 
     fn next(&mut self) -> Option<(Bytes, f64)> {
+        if let SortedSet::Packed(_) = self.set {
+            let rank = if self.is_reversed { self.ranks.next_back() } else { self.ranks.next() };
+            let (member, score) = self.set.at_rank(rank?)?;
+            return Some((Bytes::copy_from_slice(member), score));
+        }
         if self.buffer.is_empty() {
             self.refill()?;
         }
@@ -294,7 +431,7 @@ mod tests {
 
     fn check(set: &SortedSet, model: &Model) {
         let all = in_order(model);
-        let shared = Arc::new(set.clone());
+        let shared = set.clone();
         assert_eq!(set.len(), all.len());
         assert!(RankIter::new(shared.clone(), 0..set.len(), false).eq(all.iter().cloned()));
         assert!(RankIter::new(shared, 0..set.len(), true).eq(all.iter().rev().cloned()));
@@ -362,7 +499,6 @@ mod tests {
             for (number, score) in (10..).zip(&scores) {
                 set.insert(&name(number), f64::from(*score));
             }
-            let set = Arc::new(set);
             let bound = |end| if is_open { Bound::Excluded(end) } else { Bound::Included(end) };
             let span = Span::Scores(bound(f64::from(low)), bound(f64::from(high)));
             let mut all: Vec<_> = RankIter::new(set.clone(), 0..set.len(), false).collect();

@@ -2,8 +2,6 @@
 //!
 //! Invariant: the type of every key is checked before anything is returned.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::members::{RankIter, SortedSet};
@@ -24,8 +22,8 @@ struct Source {
 
 /// A sorted set, or a plain one, whose members all have the score 1.
 enum Members {
-    Sorted(Arc<SortedSet>),
-    Plain(Arc<Set>),
+    Sorted(SortedSet),
+    Plain(Set),
 }
 
 /// A visited member and its score, or `None` if it is not in the result.
@@ -131,8 +129,8 @@ impl Reader<'_> {
         let sources = keys.iter().zip(weights).map(|(key, weight)| {
             let set = match self.record(key).map(|record| &record.value) {
                 None => return Ok(None),
-                Some(Value::Sorted(set)) => Members::Sorted(Arc::clone(set)),
-                Some(Value::Set(set)) => Members::Plain(Arc::clone(set)),
+                Some(Value::Sorted(set)) => Members::Sorted(set.clone()),
+                Some(Value::Set(set)) => Members::Plain(set.clone()),
                 Some(Value::String(_) | Value::Hash(_) | Value::List(_) | Value::Stream(_)) => {
                     return Err(Error::WrongType);
                 }
@@ -188,7 +186,7 @@ fn sort_by_score(
             Some(item) => add(&mut result, item, aggregate),
             None => {
                 let all = 0..result.len();
-                walk = Some(RankIter::new(Arc::new(std::mem::take(&mut result)), all, false));
+                walk = Some(RankIter::new(std::mem::take(&mut result), all, false));
             }
         }
         Some(None)

@@ -3,8 +3,6 @@
 //! `members.rs` stores the members. Invariant: a command that changes nothing does not copy a
 //! sorted set that a snapshot shares.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_base::codec::double;
 
@@ -109,7 +107,7 @@ impl Reader<'_> {
     }
 
     fn sorted_range(&self, key: &Bytes, query: &Query) -> Result<RankIter, Error> {
-        let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
+        let set = self.collection::<SortedSet>(key)?.cloned().unwrap_or_default();
         let ranks = set.query_ranks(query);
         Ok(RankIter::new(set, ranks, query.is_reversed))
     }
@@ -121,7 +119,7 @@ impl Reader<'_> {
         with_scores: bool,
     ) -> Result<LazyReply, Error> {
         let shape = if with_scores { Reply::Pairs } else { Reply::Array };
-        let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
+        let set = self.collection::<SortedSet>(key)?.cloned().unwrap_or_default();
         let random = self.random();
         let len = set.len();
         let wanted = count.unsigned_abs();
@@ -138,7 +136,7 @@ impl Reader<'_> {
     }
 
     fn sorted_scan(&self, key: &Bytes, page: &Page) -> Result<LazyReply, Error> {
-        let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
+        let set = self.collection::<SortedSet>(key)?.cloned().unwrap_or_default();
         let len = set.len();
         let pair = move |pos| {
             let (member, score) = set.at(pos)?;
@@ -328,12 +326,12 @@ impl Writer<'_> {
         ranks: std::ops::Range<usize>,
         what: What,
     ) -> Result<Vec<(Bytes, f64)>, Error> {
-        let Some(set) = self.reader().shared::<SortedSet>(key)?.filter(|_| !ranks.is_empty())
+        let Some(set) = self.reader().collection::<SortedSet>(key)?.filter(|_| !ranks.is_empty())
         else {
             return Ok(Vec::new());
         };
         if ranks.len() == set.len() {
-            let all = RankIter::new(Arc::clone(set), ranks, false).collect();
+            let all = RankIter::new(set.clone(), ranks, false).collect();
             self.notify(key, what);
             self.delete(key);
             return Ok(all);

@@ -69,7 +69,7 @@ impl Reader<'_> {
         is_reversed: bool,
         count: Option<u64>,
     ) -> Result<LazyReply, Error> {
-        let stream = self.shared::<Stream>(key)?;
+        let stream = self.shared_stream(key)?;
         if stream.is_some() && count == Some(0) {
             return Ok(LazyReply::new(|_| Reply::NilArray, std::iter::empty()));
         }
@@ -82,7 +82,7 @@ impl Reader<'_> {
     fn stream_read(&self, streams: &[(Bytes, After)], count: u64) -> Result<LazyReply, Error> {
         let mut walks = Vec::new();
         for (key, after) in streams {
-            let Some(stream) = self.shared::<Stream>(key)? else { continue };
+            let Some(stream) = self.shared_stream(key)? else { continue };
             let start = match after {
                 After::Id(id) => id.next().filter(|start| *start <= stream.last),
                 After::Last => None,

@@ -85,7 +85,7 @@ fn to_model(keyspace: &Keyspace) -> Model {
                 Value::String(text) => (Kind::String, [(None, (lossy(text), owned(None)))].into()),
                 Value::Hash(hash) => {
                     let fields = hash.iter().map(|(field, text)| {
-                        (Some(lossy(field)), (lossy(text), owned(Some(field))))
+                        (Some(lossy(&field)), (lossy(&text), owned(Some(&field))))
                     });
                     (Kind::Hash, fields.collect())
                 }
@@ -97,7 +97,7 @@ fn to_model(keyspace: &Keyspace) -> Model {
                 }
                 Value::List(list) => {
                     let elements = list.iter().enumerate().map(|(index, element)| {
-                        (Some(index.to_string()), (lossy(element), Ownership::Free))
+                        (Some(index.to_string()), (lossy(&element), Ownership::Free))
                     });
                     (Kind::List, elements.collect())
                 }

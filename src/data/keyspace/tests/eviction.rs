@@ -41,7 +41,7 @@ fn names(victims: &[Victim]) -> Vec<String> {
 
 #[test]
 fn each_policy_accepts_writes_and_stays_within_the_limit() {
-    let value = "v".repeat(500);
+    let value = "v".repeat(560);
     for policy in ["lru", "lfu", "random"]
         .into_iter()
         .flat_map(|by| [("allkeys", by), ("volatile", by)])

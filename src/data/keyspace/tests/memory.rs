@@ -2,7 +2,6 @@
 //!
 //! Sizes are recomputed from scratch. A refused command must leave the keys unchanged.
 
-use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_base::time::Timestamp;
 
@@ -12,9 +11,10 @@ use crate::command::cluster::{Agreement, Capacity};
 use crate::command::settings::Settings;
 use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
 use crate::keyspace::cost::footprint::{
-    BLOCK_COST, COLLECTION_COST, CONSUMER_COST, DEADLINE_COST, ELEMENT_COST, FIELD_COST, Footprint,
-    GROUP_COST, INTEGER_COST, KEY_COST, PENDING_COST, STAKE_COST,
+    BLOCK_COST, COLLECTION_COST, CONSUMER_COST, ELEMENT_COST, FIELD_COST, Footprint, GROUP_COST,
+    INTEGER_COST, PENDING_COST, STAKE_COST,
 };
+use crate::keyspace::expiry::deadline::Deadline;
 use crate::keyspace::records::value::{Set, Value};
 use crate::keyspace::tests::runner::Runner;
 use crate::keyspace::{Keyspace, Limits};
@@ -25,18 +25,42 @@ fn cost(overhead: u64, bytes: &[u8]) -> u64 {
     overhead + bytes.len() as u64
 }
 
-fn recount_value(value: &Value) -> u64 {
-    let elements: u64 = match value {
+/// Counts elements of the given lengths, and returns whether they count as small.
+fn recount(
+    lengths: Vec<usize>,
+    (max, small, large): (usize, u64, u64),
+    is_new: bool,
+) -> (u64, bool) {
+    let bytes: usize = lengths.iter().sum();
+    let is_small = is_new && lengths.len() <= max && bytes <= 8192;
+    (bytes as u64 + lengths.len() as u64 * if is_small { small } else { large }, is_small)
+}
+
+/// `is_new` selects the formula of level 6.
+fn recount_value(value: &Value, is_new: bool) -> u64 {
+    let sorted = (128, 16, ELEMENT_COST);
+    let (elements, is_small) = match value {
         Value::String(text) => return cost(0, text),
-        Value::Set(set) if matches!(**set, Set::Integers(_)) => INTEGER_COST * set.len() as u64,
-        Value::Set(set) => set.iter().map(|member| cost(ELEMENT_COST, &member)).sum(),
-        Value::List(list) => list.iter().map(|element| cost(ELEMENT_COST, element)).sum(),
-        Value::Sorted(set) => set.iter().map(|(member, _)| cost(ELEMENT_COST, member)).sum(),
+        Value::Set(Set::Integers(set)) => (INTEGER_COST * set.iter().count() as u64, is_new),
+        Value::Set(set) => {
+            recount(set.iter().map(|it| it.len()).collect(), (128, 4, ELEMENT_COST), is_new)
+        }
+        Value::List(list) => {
+            recount(list.iter().map(|it| it.len()).collect(), (256, 4, ELEMENT_COST), is_new)
+        }
+        Value::Sorted(set) => recount(set.iter().map(|it| it.0.len()).collect(), sorted, is_new),
         Value::Hash(hash) => {
-            let ttl = |field: &Bytes| hash.deadline(field).map_or(0, |_| cost(ELEMENT_COST, field));
-            hash.iter()
-                .map(|(field, value)| cost(FIELD_COST, field) + cost(ttl(field), value))
-                .sum()
+            let ttls = [true, false].map(|is_unix| {
+                let timed = hash.iter().filter(|(field, _)| {
+                    hash.deadline(field)
+                        .is_some_and(|it| matches!(it, Deadline::Unix(_)) == is_unix)
+                });
+                recount(timed.map(|(field, _)| field.len()).collect(), sorted, is_new).0
+            });
+            let overhead = if is_new && ttls != [0, 0] { 128 } else { 0 };
+            let lengths = hash.iter().map(|(field, value)| field.len() + value.len()).collect();
+            let (fields, is_small) = recount(lengths, (256, 8, FIELD_COST), is_new);
+            (fields + ttls[0] + ttls[1] + overhead, is_small)
         }
         Value::Stream(stream) => {
             let groups = stream.groups.iter().flat_map(|(name, group)| {
@@ -45,17 +69,20 @@ fn recount_value(value: &Value) -> u64 {
                 });
                 consumers.chain([cost(GROUP_COST, name)])
             });
-            stream.blocks().map(|block| cost(BLOCK_COST, &block.bytes)).chain(groups).sum()
+            let blocks = stream.blocks().map(|block| cost(BLOCK_COST, &block.bytes));
+            (blocks.chain(groups).sum(), false)
         }
     };
-    COLLECTION_COST + elements
+    elements + if is_small { 32 } else { COLLECTION_COST }
 }
 
 /// Compares the running count with the formula applied to every element.
 pub(super) fn check_footprint(keyspace: &Keyspace) {
     let records = keyspace.databases.iter().flat_map(|db| db.iter()).map(|(key, record)| {
-        let deadline = record.deadline().map_or(0, |_| cost(DEADLINE_COST, key));
-        Footprint::of(key, cost(KEY_COST, key) + deadline + recount_value(&record.value))
+        let is_new = keyspace.level >= Level::V0_9;
+        let (overhead, deadline) = if is_new { (88, 40) } else { (112, cost(72, key)) };
+        let overhead = overhead + record.deadline().map_or(0, |_| deadline);
+        Footprint::of(key, cost(overhead, key) + recount_value(&record.value, is_new))
     });
     let stakes = keyspace.bound.owners().values().flat_map(|it| it.keys()).map(|spot| {
         let total = cost(cost(STAKE_COST, &spot.key), spot.element.as_deref().unwrap_or_default());
@@ -137,7 +164,7 @@ fn every_type_fills_the_state_up_to_the_limit_and_writes_resume() {
 #[test]
 fn a_small_command_with_a_large_result_is_refused() {
     let mut runner = limited_runner();
-    let members: String = (0..120).map(|number| format!(" 1 m{number}")).collect();
+    let members: String = (0..130).map(|number| format!(" 1 m{number}")).collect();
     for request in ["SADD set", "ZADD sorted", "RPUSH list"] {
         assert!(runner.run(&format!("{request}{members}")).starts_with(':'));
     }
@@ -163,7 +190,7 @@ fn a_small_command_with_a_large_result_is_refused() {
     let command = Command::parse(&["RESTORE".into(), "new".into(), "0".into(), dump]).unwrap();
     let reply = runner.keyspace.apply_request(runner.at, &Request::One(Operation::new(0, command)));
     assert!(is_refused(&crate::keyspace::tests::runner::show(&reply)), "{reply:?}");
-    runner.expect(&[("SET small value", "+OK"), ("SUNIONSTORE set set", ":121")]);
+    runner.expect(&[("SET small value", "+OK"), ("SUNIONSTORE set set", ":131")]);
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod large;
 mod level3_commands;
 mod memory;
 mod notifications;
+mod packing;
 mod property;
 pub(super) mod runner;
 mod snapshot;
@@ -393,6 +394,7 @@ fn keys_are_listed_and_scanned() {
 fn object_and_memory_describe_a_value() {
     let long = "x".repeat(45);
     let mut runner = Runner::new();
+    runner.keyspace.level = crate::command::Level::V0_5;
     runner.run(&format!("SET long {long}"));
     runner.expect(&[
         ("SET n 12", "+OK"),

@@ -318,7 +318,9 @@ fn check_stakes(keyspace: &Keyspace) {
             for (element, stake) in stakes.iter() {
                 let text = match (record.map(|record| &record.value), element) {
                     (Some(Value::String(text)), None) => Some(&text[..]),
-                    (Some(Value::Hash(hash)), Some(field)) => hash.get(field).map(|text| &text[..]),
+                    (Some(Value::Hash(hash)), Some(field)) => {
+                        hash.get(field).map(|text| text.as_slice())
+                    }
                     (Some(Value::Set(set)), Some(member)) => {
                         assert!(set.contains(member) && matches!(stake, Stake::Held(_)));
                         None

@@ -152,7 +152,7 @@ impl Writer<'_> {
         side: Side,
         count: u64,
     ) -> Vec<OrdSet<Owner>> {
-        let Ok(Some(set)) = self.reader().shared::<SortedSet>(key) else { return Vec::new() };
+        let Ok(Some(set)) = self.reader().collection::<SortedSet>(key) else { return Vec::new() };
         if self.keyspace.bound.is_empty() {
             return Vec::new();
         }
@@ -167,7 +167,7 @@ impl Writer<'_> {
         };
         let is_reversed = side == Side::Highest;
         let ranks = if is_reversed { set.len() - count..set.len() } else { 0..count };
-        RankIter::new(Arc::clone(set), ranks, is_reversed).map(holders).collect()
+        RankIter::new(set.clone(), ranks, is_reversed).map(holders).collect()
     }
 
     /// Reinserts popped elements and returns their number. Recreates a deleted key with its

@@ -1,7 +1,6 @@
 //! Properties of every command on collections: no panic, no empty collection, no needless copy.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -11,8 +10,7 @@ use quorate_base::time::Timestamp;
 use super::blocking::{Log, ONE, TWO};
 use super::{operation, run, show};
 use crate::command::{Command, Operation, Request, table};
-use crate::keyspace::records::value::{Collection, Hash, List, Set, Value};
-use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::records::value::{Collection, Value};
 use crate::keyspace::{Keyspace, Limits};
 
 const WORDS: [&str; 38] = [
@@ -69,10 +67,10 @@ fn request() -> impl Strategy<Value = Vec<Bytes>> {
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::String(_) | Value::Stream(_) => false,
-        Value::Set(set) => Collection::is_empty(&**set),
+        Value::Set(set) => set.is_empty(),
         Value::Hash(hash) => hash.is_empty(),
         Value::List(list) => list.is_empty(),
-        Value::Sorted(set) => Collection::is_empty(&**set),
+        Value::Sorted(set) => set.is_empty(),
     }
 }
 
@@ -106,17 +104,10 @@ fn no_op_writes_do_not_copy_shared_collections() {
     for request in ["SADD s a b", "HSET h f v", "RPUSH l a b", "SADD other z", "ZADD z 1 a 2 b"] {
         run(&mut keyspace, request);
     }
-    fn ptr_of<C: Collection>(keyspace: &Keyspace, key: &str) -> *const C {
-        Arc::as_ptr(C::shared(&keyspace.live(0, key.as_bytes()).unwrap().value).unwrap())
-    }
-    let shared =
-        ["s", "h", "l", "z"].map(|key| keyspace.live(0, key.as_bytes()).unwrap().value.clone());
-    let before = (
-        ptr_of::<Set>(&keyspace, "s"),
-        ptr_of::<Hash>(&keyspace, "h"),
-        ptr_of::<List>(&keyspace, "l"),
-        ptr_of::<SortedSet>(&keyspace, "z"),
-    );
+    let value =
+        |keyspace: &Keyspace, key: &str| keyspace.live(0, key.as_bytes()).unwrap().value.clone();
+    let shared = ["s", "h", "l", "z"].map(|key| value(&keyspace, key));
+    let before = shared.each_ref().map(Value::address);
     let revision =
         |keyspace: &Keyspace, key: &str| keyspace.live(0, key.as_bytes()).unwrap().revision;
     let revisions = ["s", "h", "l", "z"].map(|key| revision(&keyspace, key));
@@ -145,12 +136,7 @@ fn no_op_writes_do_not_copy_shared_collections() {
     ] {
         run(&mut keyspace, request);
     }
-    let after = (
-        ptr_of::<Set>(&keyspace, "s"),
-        ptr_of::<Hash>(&keyspace, "h"),
-        ptr_of::<List>(&keyspace, "l"),
-        ptr_of::<SortedSet>(&keyspace, "z"),
-    );
+    let after = ["s", "h", "l", "z"].map(|key| value(&keyspace, key).address());
     assert_eq!(before, after, "the same allocations");
     assert_eq!(
         revisions,
@@ -158,9 +144,9 @@ fn no_op_writes_do_not_copy_shared_collections() {
         "no watch is broken"
     );
     run(&mut keyspace, "SADD s c");
-    assert_ne!(before.0, ptr_of::<Set>(&keyspace, "s"), "a change copies what is shared");
+    assert_ne!(before[0], value(&keyspace, "s").address(), "a change copies what is shared");
     let Value::Set(set) = &shared[0] else { panic!("not a set") };
-    assert_eq!((set.len(), Arc::strong_count(set)), (2, 1), "the other holder sees no change");
+    assert_eq!((set.len(), set.address()), (2, before[0]), "the other holder sees no change");
 }
 
 /// An operation applied to both the keyspace and the model of blocked clients.

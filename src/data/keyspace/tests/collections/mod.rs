@@ -5,6 +5,7 @@
 //! formats a reply.
 
 mod blocking;
+mod forms;
 mod hash;
 mod invariants;
 mod list;
