@@ -9,13 +9,14 @@ use std::sync::{Arc, Weak};
 
 use super::capacity::growth;
 
-/// Maximum elements per chunk. Trades the cost of copying a chunk against that of the chunk list.
-const CHUNK_LEN: usize = 512;
+/// The usual size of a chunk. Trades the cost of copying a chunk against that of the chunk list.
+pub(crate) const CHUNK_LEN: usize = 512;
 
 type Chunk<T> = VecDeque<T>;
 
+/// Elements in chunks of up to `LEN`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Chunks<T> {
+pub(crate) enum Chunks<T, const LEN: usize = CHUNK_LEN> {
     /// A single unshared chunk.
     One(Chunk<T>),
     /// At least two chunks.
@@ -46,20 +47,20 @@ impl<T> Part<'_, T> {
     }
 }
 
-impl<T> Default for Chunks<T> {
+impl<T, const LEN: usize> Default for Chunks<T, LEN> {
     fn default() -> Self {
         Self::One(Chunk::new())
     }
 }
 
-impl<T: Clone> Chunks<T> {
+impl<T: Clone, const LEN: usize> Chunks<T, LEN> {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::One(chunk) => chunk.len(),
             Self::Many(chunks) => {
                 let ends = chunks.front().map_or(0, |chunk| chunk.len())
                     + chunks.back().map_or(0, |chunk| chunk.len());
-                ends + chunks.len().saturating_sub(2) * CHUNK_LEN
+                ends + chunks.len().saturating_sub(2) * LEN
             }
         }
     }
@@ -69,7 +70,7 @@ impl<T: Clone> Chunks<T> {
         let first = chunks.front().map_or(0, |chunk| chunk.len());
         match pos.checked_sub(first) {
             None => (0, pos),
-            Some(rest) => (1 + rest / CHUNK_LEN, rest % CHUNK_LEN),
+            Some(rest) => (1 + rest / LEN, rest % LEN),
         }
     }
 
@@ -96,17 +97,17 @@ impl<T: Clone> Chunks<T> {
 
     pub(crate) fn push_back(&mut self, element: T) {
         match self {
-            Self::One(chunk) if chunk.len() < CHUNK_LEN => {
-                reserve_one(chunk);
+            Self::One(chunk) if chunk.len() < LEN => {
+                reserve_one(chunk, LEN);
                 chunk.push_back(element);
             }
             Self::One(chunk) => {
                 *self = Self::Many([std::mem::take(chunk), [element].into()].map(Arc::new).into());
             }
-            Self::Many(chunks) => match chunks.back_mut().filter(|last| last.len() < CHUNK_LEN) {
+            Self::Many(chunks) => match chunks.back_mut().filter(|last| last.len() < LEN) {
                 Some(last) => {
                     let last = Arc::make_mut(last);
-                    reserve_one(last);
+                    reserve_one(last, LEN);
                     last.push_back(element);
                 }
                 None => chunks.push_back(Arc::new([element].into())),
@@ -116,23 +117,21 @@ impl<T: Clone> Chunks<T> {
 
     pub(crate) fn push_front(&mut self, element: T) {
         match self {
-            Self::One(chunk) if chunk.len() < CHUNK_LEN => {
-                reserve_one(chunk);
+            Self::One(chunk) if chunk.len() < LEN => {
+                reserve_one(chunk, LEN);
                 chunk.push_front(element);
             }
             Self::One(chunk) => {
                 *self = Self::Many([[element].into(), std::mem::take(chunk)].map(Arc::new).into());
             }
-            Self::Many(chunks) => {
-                match chunks.front_mut().filter(|first| first.len() < CHUNK_LEN) {
-                    Some(first) => {
-                        let first = Arc::make_mut(first);
-                        reserve_one(first);
-                        first.push_front(element);
-                    }
-                    None => chunks.push_front(Arc::new([element].into())),
+            Self::Many(chunks) => match chunks.front_mut().filter(|first| first.len() < LEN) {
+                Some(first) => {
+                    let first = Arc::make_mut(first);
+                    reserve_one(first, LEN);
+                    first.push_front(element);
                 }
-            }
+                None => chunks.push_front(Arc::new([element].into())),
+            },
         }
     }
 
@@ -177,12 +176,12 @@ impl<T: Clone> Chunks<T> {
         let chunks = match self {
             _ if pos >= self.len() => return self.push_back(element),
             _ if pos == 0 => return self.push_front(element),
-            Self::One(chunk) if chunk.len() < CHUNK_LEN => {
-                reserve_one(chunk);
+            Self::One(chunk) if chunk.len() < LEN => {
+                reserve_one(chunk, LEN);
                 return chunk.insert(pos, element);
             }
             Self::One(chunk) => {
-                let last = chunk.split_off(CHUNK_LEN / 2);
+                let last = chunk.split_off(LEN / 2);
                 *self = Self::Many([std::mem::take(chunk), last].map(Arc::new).into());
                 return self.insert(pos, element);
             }
@@ -194,9 +193,8 @@ impl<T: Clone> Chunks<T> {
         for chunk in chunks.range_mut(number..) {
             let Some((pos, element)) = carry.take() else { return };
             let chunk = Arc::make_mut(chunk);
-            carry =
-                if chunk.len() < CHUNK_LEN { None } else { chunk.pop_back() }.map(|last| (0, last));
-            reserve_one(chunk);
+            carry = if chunk.len() < LEN { None } else { chunk.pop_back() }.map(|last| (0, last));
+            reserve_one(chunk, LEN);
             chunk.insert(pos, element);
         }
         if let Some((_, element)) = carry {
@@ -276,13 +274,13 @@ impl<T: Clone> Chunks<T> {
     }
 }
 
-fn reserve_one<T>(chunk: &mut Chunk<T>) {
+fn reserve_one<T>(chunk: &mut Chunk<T>, max: usize) {
     if chunk.len() == chunk.capacity() {
-        chunk.reserve_exact(growth::<T>(chunk.len(), CHUNK_LEN));
+        chunk.reserve_exact(growth::<T>(chunk.len(), max));
     }
 }
 
-impl<T: Clone> FromIterator<T> for Chunks<T> {
+impl<T: Clone, const LEN: usize> FromIterator<T> for Chunks<T, LEN> {
     fn from_iter<I: IntoIterator<Item = T>>(elements: I) -> Self {
         let mut chunks = Self::default();
         elements.into_iter().for_each(|element| chunks.push_back(element));
@@ -343,7 +341,7 @@ mod tests {
 
     #[test]
     fn a_change_copies_no_more_than_two_chunks() {
-        let original: Chunks<_> = (0..20_000).collect();
+        let original: Chunks<u32> = (0..20_000).collect();
         let copied = |change: &dyn Fn(&mut Chunks<u32>)| {
             let mut changed = original.clone();
             change(&mut changed);

@@ -1,9 +1,10 @@
-//! A hash index from a key to its position in a large set or hash.
+//! A hash index from a key to its position in a table.
 //!
-//! The slots are spread over many small tables, the *buckets*, which are split one at a time
-//! (linear hashing, Litwin 1980). So no change rehashes everything, and a snapshot shares each
-//! bucket until it is written. The index holds no keys; the caller compares them. Invariant: each
-//! entry has one slot.
+//! Up to a few thousand entries, as in a shard of a database, it is one *narrow* table with slots of
+//! 4 bytes. Beyond that the slots are spread over many small tables, the *buckets*, which are split
+//! one at a time (linear hashing, Litwin 1980). So no change rehashes much, and a snapshot shares
+//! each bucket until it is written. The index holds no keys; the caller compares them. Invariant:
+//! each entry has one slot.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
@@ -65,35 +66,139 @@ impl Slot {
 
 type Bucket = HashTable<Slot>;
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Index {
-    buckets: Vec<Arc<Bucket>>,
+/// A part of a hash and its entry's position, packed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NarrowSlot(u32);
+
+impl NarrowSlot {
+    const POSITION_BITS: u32 = 12;
+    /// The most entries of a narrow index, which fill 4,096 slots.
+    const LEN_MAX: usize = 3584;
+
+    #[expect(clippy::cast_possible_truncation, reason = "the position is below `LEN_MAX`")]
+    const fn new(hash: KeyHash, pos: usize) -> Self {
+        Self(((hash.0 as u32) << Self::POSITION_BITS) | pos as u32)
+    }
+
+    /// Returns the stored part of the hash, remixed.
+    const fn hash(&self) -> u64 {
+        KeyHash((self.0 >> Self::POSITION_BITS) as u64).remix()
+    }
+
+    const fn position(self) -> usize {
+        (self.0 & ((1 << Self::POSITION_BITS) - 1)) as usize
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Index {
+    Narrow(HashTable<NarrowSlot>),
+    Wide(Buckets),
 }
 
 impl Index {
     /// Builds an index from the hashes of all entries, in order.
     pub(crate) fn from_hashes(hashes: impl ExactSizeIterator<Item = KeyHash>) -> Self {
-        let mut bucket = Bucket::with_capacity(hashes.len());
+        let mut index = match hashes.len() {
+            len @ ..=NarrowSlot::LEN_MAX => Self::Narrow(HashTable::with_capacity(len)),
+            _ => Self::Wide(Buckets::new()),
+        };
         for (pos, hash) in hashes.enumerate() {
-            add(&mut bucket, Slot::new(hash, pos));
+            index.insert(hash, pos);
+            if let Self::Wide(buckets) = &mut index {
+                buckets.rebalance(pos + 1);
+            }
         }
-        Self { buckets: vec![Arc::new(bucket)] }
+        index
+    }
+
+    /// Returns `false` if the index must be built anew for an entry at `pos`.
+    pub(crate) const fn has_room(&self, pos: usize) -> bool {
+        pos < NarrowSlot::LEN_MAX || matches!(self, Self::Wide(_))
     }
 
     pub(crate) fn find(&self, hash: KeyHash, is_match: impl Fn(usize) -> bool) -> Option<usize> {
+        match self {
+            Self::Narrow(slots) => {
+                let is_match = |slot: &NarrowSlot| {
+                    *slot == NarrowSlot::new(hash, slot.position()) && is_match(slot.position())
+                };
+                slots.find(NarrowSlot::new(hash, 0).hash(), is_match).map(|slot| slot.position())
+            }
+            Self::Wide(buckets) => buckets.find(hash, is_match),
+        }
+    }
+
+    pub(crate) fn insert(&mut self, hash: KeyHash, pos: usize) {
+        match self {
+            Self::Narrow(slots) => {
+                let slot = NarrowSlot::new(hash, pos);
+                slots.insert_unique(slot.hash(), slot, NarrowSlot::hash);
+            }
+            Self::Wide(buckets) => buckets.insert(hash, pos),
+        }
+    }
+
+    pub(crate) fn relocate(&mut self, hash: KeyHash, from: usize, to: usize) {
+        match self {
+            Self::Narrow(slots) => {
+                let old = NarrowSlot::new(hash, from);
+                if let Some(slot) = slots.find_mut(old.hash(), |slot| *slot == old) {
+                    *slot = NarrowSlot::new(hash, to);
+                }
+            }
+            Self::Wide(buckets) => buckets.relocate(hash, from, to),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, hash: KeyHash, pos: usize) {
+        match self {
+            Self::Narrow(slots) => {
+                let old = NarrowSlot::new(hash, pos);
+                if let Ok(slot) = slots.find_entry(old.hash(), |slot| *slot == old) {
+                    slot.remove();
+                }
+            }
+            Self::Wide(buckets) => buckets.remove(hash, pos),
+        }
+    }
+
+    /// Adapts the index to `len` entries.
+    pub(crate) fn rebalance(&mut self, len: usize) {
+        match self {
+            Self::Narrow(slots) if len < slots.capacity() / 4 => {
+                slots.shrink_to(2 * len, NarrowSlot::hash);
+            }
+            Self::Narrow(_) => {}
+            Self::Wide(buckets) => buckets.rebalance(len),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Buckets {
+    buckets: Vec<Arc<Bucket>>,
+}
+
+impl Buckets {
+    fn new() -> Self {
+        Self { buckets: vec![Arc::default()] }
+    }
+
+    fn find(&self, hash: KeyHash, is_match: impl Fn(usize) -> bool) -> Option<usize> {
         let bucket = self.buckets.get(hash.bucket(self.buckets.len()))?;
         let slot =
             bucket.find(hash.remix(), |slot| slot.key_hash() == hash && is_match(slot.position()));
         slot.map(|slot| slot.position())
     }
 
-    pub(crate) fn insert(&mut self, hash: KeyHash, pos: usize) {
+    fn insert(&mut self, hash: KeyHash, pos: usize) {
         if let Some(bucket) = self.bucket_mut(hash) {
             add(bucket, Slot::new(hash, pos));
         }
     }
 
-    pub(crate) fn relocate(&mut self, hash: KeyHash, from: usize, to: usize) {
+    fn relocate(&mut self, hash: KeyHash, from: usize, to: usize) {
         let slot = self.bucket_mut(hash).and_then(|bucket| {
             bucket.find_mut(hash.remix(), |slot| slot.key_hash() == hash && slot.position() == from)
         });
@@ -102,7 +207,7 @@ impl Index {
         }
     }
 
-    pub(crate) fn remove(&mut self, hash: KeyHash, pos: usize) {
+    fn remove(&mut self, hash: KeyHash, pos: usize) {
         let slot = self.bucket_mut(hash).map(|bucket| {
             bucket
                 .find_entry(hash.remix(), |slot| slot.key_hash() == hash && slot.position() == pos)
@@ -118,7 +223,7 @@ impl Index {
     }
 
     /// Splits one bucket or merges two, if needed for `len` entries.
-    pub(crate) fn rebalance(&mut self, len: usize) {
+    fn rebalance(&mut self, len: usize) {
         let count = self.buckets.len();
         if len > count * BUCKET_LEN {
             self.split();
@@ -167,8 +272,8 @@ mod tests {
         const ENTRIES: usize = 12_000;
         let hashes: Vec<_> =
             (0..ENTRIES).map(|key| KeyHash::of(key.to_string().as_bytes())).collect();
-        let mut index = Index::from_hashes(std::iter::empty());
-        let check = |index: &Index, before: &Index| {
+        let mut index = Buckets::new();
+        let check = |index: &Buckets, before: &Buckets| {
             let is_old =
                 |bucket: &&Arc<_>| before.buckets.iter().any(|old| Arc::ptr_eq(old, bucket));
             let copied = index.buckets.iter().filter(|bucket| !is_old(bucket));

@@ -18,13 +18,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::buffer::{Buffer, narrow, widen};
 
-const FOOTER: usize = 4;
-
 /// Rows of `WORDS` byte strings and `COLUMNS` single bytes. Clones share the buffer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Packed<const WORDS: usize, const COLUMNS: usize>(Buffer);
 
 impl<const WORDS: usize, const COLUMNS: usize> Packed<WORDS, COLUMNS> {
+    /// Rows of one word need no separate size of their keys.
+    const FOOTER: usize = if WORDS == 1 { 2 } else { 4 };
     /// The bytes that a row takes besides its words.
     const OVERHEAD: usize = 2 * WORDS + COLUMNS;
 
@@ -35,17 +35,21 @@ impl<const WORDS: usize, const COLUMNS: usize> Packed<WORDS, COLUMNS> {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len().checked_sub(FOOTER).map_or(0, |footer| widen(&self.0, footer))
+        self.0.len().checked_sub(Self::FOOTER).map_or(0, |footer| widen(&self.0, footer))
     }
 
     /// Returns the total size of the keys.
     pub(crate) fn key_bytes(&self) -> usize {
-        self.0.len().checked_sub(FOOTER).map_or(0, |footer| widen(&self.0, footer + 2))
+        if WORDS == 1 || self.0.is_empty() {
+            self.bytes()
+        } else {
+            widen(&self.0, self.0.len() - 2)
+        }
     }
 
     /// Returns the total size of all words, which is also the offset of the ends.
     pub(crate) fn bytes(&self) -> usize {
-        self.0.len().saturating_sub(FOOTER + self.len() * Self::OVERHEAD)
+        self.0.len().saturating_sub(Self::FOOTER + self.len() * Self::OVERHEAD)
     }
 
     pub(crate) fn address(&self) -> usize {
@@ -140,7 +144,7 @@ impl<const WORDS: usize, const COLUMNS: usize> Packed<WORDS, COLUMNS> {
         let key_bytes = self.key_bytes() + new.iter().map(|row| row[0].len()).sum::<usize>()
             - old.clone().filter_map(|pos| self.row(pos)).map(|row| row[0].len()).sum::<usize>();
         let new_ends = ends - data.len() + data_len;
-        let size = if len == 0 { 0 } else { new_ends + len * Self::OVERHEAD + FOOTER };
+        let size = if len == 0 { 0 } else { new_ends + len * Self::OVERHEAD + Self::FOOTER };
         self.0.edit(size, |bytes| {
             // From back to front, so that the offsets of the earlier parts stay valid.
             let mut used = ends + old_len * Self::OVERHEAD;
@@ -161,7 +165,8 @@ impl<const WORDS: usize, const COLUMNS: usize> Packed<WORDS, COLUMNS> {
                 at += word.len();
                 bytes[new_ends + 2 * number..][..2].copy_from_slice(&narrow(at));
             }
-            bytes[used..size].copy_from_slice([narrow(len), narrow(key_bytes)].as_flattened());
+            let footer = [narrow(len), narrow(key_bytes)];
+            bytes[used..size].copy_from_slice(&footer.as_flattened()[..Self::FOOTER]);
         });
     }
 }

@@ -6,13 +6,13 @@
 //!
 //! A standard hash table would be rehashed as a whole when it grows, and copied as a whole when a
 //! snapshot shares it. For a large collection, that would stall the node's heartbeats. This table
-//! is split into chunks of 512 entries instead.
+//! is split into chunks instead.
 
 use std::ops::Deref;
 
 use bytes::Bytes;
 
-use super::chunks::{Chunks, Part};
+use super::chunks::{CHUNK_LEN, Chunks, Part};
 use super::index::{Index, KeyHash};
 
 /// Tables up to this size are searched linearly, without an index.
@@ -20,27 +20,29 @@ const LINEAR_SEARCH_MAX: usize = 16;
 
 /// A map whose entries can also be accessed by position.
 #[derive(Clone, Debug)]
-pub(crate) struct Table<V, K = Bytes> {
-    entries: Chunks<(K, V)>,
+pub(crate) struct Table<V, K = Bytes, const LEN: usize = CHUNK_LEN> {
+    entries: Chunks<(K, V), LEN>,
     /// `None` while the table is small.
     index: Option<Box<Index>>,
     key_bytes: usize,
 }
 
-impl<V, K> Default for Table<V, K> {
+impl<V, K, const LEN: usize> Default for Table<V, K, LEN> {
     fn default() -> Self {
         Self { entries: Chunks::default(), index: None, key_bytes: 0 }
     }
 }
 
 /// Tables are equal if they have the same entries in the same order.
-impl<V: Clone + PartialEq, K: Clone + PartialEq + Deref<Target = [u8]>> PartialEq for Table<V, K> {
+impl<V: Clone + PartialEq, K: Clone + PartialEq + Deref<Target = [u8]>, const LEN: usize> PartialEq
+    for Table<V, K, LEN>
+{
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
     }
 }
 
-impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
+impl<V: Clone, K: Clone + Deref<Target = [u8]>, const LEN: usize> Table<V, K, LEN> {
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -78,13 +80,14 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
             return Some(std::mem::replace(slot, value));
         }
         let pos = self.len();
-        if let (Some(index), Some(hash)) = (&mut self.index, hash) {
-            index.insert(hash, pos);
-            index.rebalance(pos + 1);
-        }
         self.key_bytes += key.len();
         self.entries.push_back((key, value));
-        if self.index.is_none() && pos >= LINEAR_SEARCH_MAX {
+        if let (Some(index), Some(hash)) = (&mut self.index, hash)
+            && index.has_room(pos)
+        {
+            index.insert(hash, pos);
+            index.rebalance(pos + 1);
+        } else if pos >= LINEAR_SEARCH_MAX {
             let hashes: Vec<_> = self.iter().map(|(key, _)| KeyHash::of(key)).collect();
             self.index = Some(Box::new(Index::from_hashes(hashes.into_iter())));
         }

@@ -21,8 +21,9 @@ use crate::keyspace::hashes::fields::FirstDue;
 
 pub(crate) const SHARDS: usize = 1024;
 
-/// A subset of a database's records. Copy-on-write per chunk.
-pub(crate) type Shard = Table<Record, Text>;
+/// A subset of a database's records. Copy-on-write per chunk. A chunk takes 8 KiB, because jemalloc
+/// pads much larger allocations with a page.
+pub(crate) type Shard = Table<Record, Text, 128>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
