@@ -190,8 +190,9 @@ impl Keyspace {
     /// Returns `true` if a Colyseus process with an embedded node is running.
     fn has_colyseus(&self) -> bool {
         let tables = ["roomcount", "roomcaches", "colyseus:processes"].into_iter();
-        let mut stakes = tables.filter_map(|key| self.bound.for_key(0, key.as_bytes())).flatten();
-        stakes.any(|(_, stake)| stake.owners().any(|owner| owner.client == 0))
+        let stakes = tables.filter_map(|key| self.bound.for_key(0, key.as_bytes()));
+        let mut stakes = stakes.flat_map(|stakes| stakes.values());
+        stakes.any(|stake| stake.owners().any(|owner| owner.client == 0))
     }
 
     /// Returns `true` if a flush has any keys to keep. Cost: O(bound keys).
@@ -243,7 +244,7 @@ impl Keyspace {
             }
             // A server cannot work without these keys, so they fit even if the limit was set far
             // below the size of the state.
-            let size = self.live(0, key).map_or(0, |record| record.footprint(key));
+            let size = self.live(0, key).map_or(0, |record| record.footprint(key, self.level));
             size.saturating_add(added) <= reserve
                 && (after <= ceiling.saturating_add(reserve)
                     || after <= shared.capacity.state_max.saturating_add(reserve)
