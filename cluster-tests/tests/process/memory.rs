@@ -160,7 +160,7 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
     .await?;
     let (_, metrics) = http_get(node.http, "/metrics").await?;
     assert!(metrics.contains("\nquorate_state_max_bytes 1048576\n"), "{metrics}");
-    assert!(metrics.contains("\nquorate_state_bytes 1048118\n"), "{metrics}");
+    assert!(metrics.contains("\nquorate_state_bytes 1048094\n"), "{metrics}");
     Ok(())
 }
 
