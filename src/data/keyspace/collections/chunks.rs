@@ -1,7 +1,7 @@
 //! A chunked deque: no change moves or copies more than a few chunks.
 //!
-//! Stores the elements of large lists, sets and hashes. Chunks are copy-on-write. Invariant: no chunk is
-//! empty and all inner chunks are full, so an index maps to its chunk without a search.
+//! Stores the elements of large lists, sets and hashes. Chunks are copy-on-write. Invariant: no
+//! chunk is empty and all inner chunks are full, so an index maps to its chunk without a search.
 
 use std::collections::VecDeque;
 use std::ops::Range;
