@@ -13,8 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_base::time::timeouts;
 use quorate_data::resp::ProtocolError;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
+use super::closing::QUIET_TIME;
 use super::driver::{CloseReason, Driver};
 
 /// The memory that a word of a request takes besides its bytes.
@@ -150,11 +151,33 @@ impl Driver {
     /// Answers each refused request with an error, and ends the connection.
     pub(super) async fn refuse_rest(&mut self) -> Result<(), CloseReason> {
         self.flush().await?;
+        self.end_pipeline().await?;
+        Err(CloseReason::PipelineExceeded)
+    }
+
+    /// Sends the last replies, and reads what the client has still sent. Closing a socket with
+    /// unread input would reset it, and discard the replies on their way.
+    pub(super) async fn end_pipeline(&mut self) -> Result<(), CloseReason> {
+        self.answer_refused().await?;
+        let deadline = Instant::now() + REFUSE_DELAY;
+        while !self.backlog.is_complete
+            && Instant::now() < deadline
+            && let Ok(ready) = timeout(QUIET_TIME, self.wire.ready(true, false)).await
+        {
+            ready?;
+            self.read_ahead().await?;
+            self.answer_refused().await?;
+        }
+        Ok(())
+    }
+
+    async fn answer_refused(&mut self) -> Result<(), CloseReason> {
         let limit = self.connection.shared.config.backlog_max.as_u64();
         let text = format!(
             "ERR pipeline exceeds resp.backlog_max of {limit} bytes; this command was not executed; read the replies while you send, or send shorter pipelines"
         );
         self.connection.command = "";
+        self.drain().await?;
         while let Some(refused @ 1..) = &mut self.backlog.refused {
             *refused -= 1;
             let is_last = *refused == 0;
@@ -163,7 +186,6 @@ impl Driver {
             // More requests may arrive during either wait.
             if is_last { self.drain().await? } else { self.apply_back_pressure().await? }
         }
-        self.drain().await?;
-        Err(CloseReason::PipelineExceeded)
+        Ok(())
     }
 }

@@ -25,7 +25,7 @@ use super::driver::{CloseReason, Driver};
 /// How long a closing port waits for a command that writes nothing, and for a client to read.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 /// A client that has been silent for this long is taken to have no requests on their way.
-const QUIET_TIME: Duration = Duration::from_millis(50);
+pub(super) const QUIET_TIME: Duration = Duration::from_millis(50);
 
 /// What a port and one of its connections know of each other's end.
 #[derive(Debug, Default)]

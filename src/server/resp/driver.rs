@@ -217,6 +217,9 @@ impl Driver {
         }
         self.connection.command = "";
         self.connection.error(&error.to_string());
+        if !self.backlog.is_empty() {
+            Box::pin(self.end_pipeline()).await?;
+        }
         self.close(error.into()).await
     }
 
@@ -545,10 +548,8 @@ impl Driver {
                 ReplySource::Queued if !is_silent => self.connection.reply().status("QUEUED"),
                 ReplySource::Error(_) | ReplySource::Queued => {}
             }
-            if self.connection.out.len() > OUTPUT_HIGH_WATER {
-                let result = self.apply_back_pressure().await;
-                self.unless_interrupted(result)?;
-            }
+            let waited = self.apply_back_pressure().await;
+            self.unless_interrupted(waited)?;
         }
         self.connection.handle.closing.set_writing(false);
         (self.batch.command, self.connection.command) = (latest, latest);
