@@ -159,16 +159,22 @@ impl Keyspace {
         let estimate = |Operation { database, binding, command }: &Operation| {
             let reader =
                 Reader { keyspace: self, database: *database, at: self.now, context: None };
-            let growth = Growth { state: Some(reader), is_bound: *binding != Binding::None };
-            // `Growth` omits these commands' results, so approximate them by the encoded size.
-            let is_opaque =
-                matches!(command, Command::Script(_) | Command::Key(KeyCommand::Restore { .. }));
-            let extra = if is_opaque { KEY_COST + codec::size_of(command) as u64 } else { 0 };
-            growth.added(command).total.saturating_add(extra)
+            Growth { state: Some(reader), is_bound: *binding != Binding::None }.estimate(command)
         };
         let sizes = requests
             .iter()
             .map(|request| request.as_slice().iter().map(estimate).fold(0, u64::saturating_add));
         sizes.filter(|bytes| *bytes <= limit).fold(0, u64::saturating_add)
+    }
+}
+
+impl Growth<'_> {
+    /// Returns how much space the leader frees for `command`. Where [`Growth::added`] omits the
+    /// result, the encoded size stands for it.
+    pub(in crate::keyspace) fn estimate(self, command: &Command) -> u64 {
+        let is_opaque =
+            matches!(command, Command::Script(_) | Command::Key(KeyCommand::Restore { .. }));
+        let extra = if is_opaque { KEY_COST + codec::size_of(command) as u64 } else { 0 };
+        self.added(command).total.saturating_add(extra)
     }
 }

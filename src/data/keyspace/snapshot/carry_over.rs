@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_base::codec;
 
 use crate::command::expire::Expiry;
 use crate::command::function::{FunctionCommand, Policy};
@@ -16,6 +15,7 @@ use crate::command::settings::Setting;
 use crate::command::users::{Caller, DEFAULT, Rules, User, UsersChange};
 use crate::command::{ClusterCommand, Command, KeyCommand, Operation, Request};
 use crate::keyspace::cost::footprint::{FUNCTION_COST, KEY_COST, cost_of};
+use crate::keyspace::cost::growth::Growth;
 use crate::keyspace::edits::Item;
 use crate::keyspace::keys::dump::payload;
 use crate::keyspace::{Flags, Keyspace, Users};
@@ -144,10 +144,11 @@ impl Keyspace {
         let instant = record.deadline().map(|at| clocks.instant(at).as_millis());
         let expiry = instant.map(|at| Expiry::At(i64::try_from(at).unwrap_or(i64::MAX)));
         let restore = KeyCommand::Restore { key: key.clone(), value, expiry, replace: false };
-        let request = Request::One(Operation::new(database, restore.into()));
-        // The leader evicts in advance based on the request's size, so reserve at least that.
-        let size =
-            record.footprint(key, self.level).max(cost_of(1, KEY_COST, codec::size_of(&request)));
+        let operation = Operation::new(database, restore.into());
+        // The leader evicts in advance by this estimate, so reserve at least that.
+        let estimate = Growth { state: None, is_bound: false }.estimate(&operation.command);
+        let size = record.footprint(key, self.level).max(estimate);
+        let request = Request::One(operation);
         Some((Carry::Request(request), size))
     }
 
