@@ -82,6 +82,7 @@ impl Excerpt {
 impl Taken {
     /// Returns a hash of `client` and of this value's database, key and field or member. It is
     /// equal on all nodes.
+    #[doc(hidden)]
     pub fn fingerprint(&self, client: u64) -> u64 {
         let part = match &self.what {
             TakenWhat::Key { .. } | TakenWhat::Share { .. } => None,

@@ -69,6 +69,7 @@ impl Tls {
         }
     }
 
+    #[doc(hidden)]
     pub const fn requires_certificate(&self) -> bool {
         self.authorities_file.is_some() && !self.client_certificate_optional
     }

@@ -56,12 +56,15 @@ pub(crate) enum Criterion {
 
 impl EvictionPolicy {
     /// All names, in the order of Redis' error.
+    #[doc(hidden)]
     pub const ALLOWED: &str = "one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
 
+    #[doc(hidden)]
     pub fn find(name: &str) -> Option<Self> {
         NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(policy, _)| *policy)
     }
 
+    #[doc(hidden)]
     pub fn from_number(number: u64) -> Option<Self> {
         NAMES.get(usize::try_from(number).ok()?).map(|(policy, _)| *policy)
     }
