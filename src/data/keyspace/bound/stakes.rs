@@ -179,14 +179,6 @@ impl StakeTable {
         }
     }
 
-    fn touch_databases(&mut self, databases: &[u8]) {
-        let Some(touched) = &mut self.touched else { return };
-        for (owner, paths) in self.owners.iter() {
-            let paths = paths.keys().filter(|path| databases.contains(&path.database));
-            touched.extend(paths.map(|path| (*owner, path.clone())));
-        }
-    }
-
     /// Removes `owner` from a stake, and the stake itself if no owner remains.
     pub(crate) fn remove_owner(&mut self, path: &ValuePath, owner: Owner) -> Option<OwnedPart> {
         self.remove_from_index(owner, path);
@@ -239,43 +231,32 @@ impl StakeTable {
         }
     }
 
-    /// Removes all stakes of a database. Cost: O(stakes).
+    /// Removes all stakes of a database. Cost: O(its stakes).
     pub(crate) fn flush(&mut self, database: u8) {
-        if self.is_empty() {
-            return;
-        }
+        self.reindex(database, Self::remove_from_index);
         if let Some(shards) = self.databases.get_mut(usize::from(database)) {
             *shards = DatabaseStakes::default();
         }
-        self.touch_databases(&[database]);
-        self.renumber(&|number| (number != database).then_some(number));
     }
 
-    /// Swaps the stakes of two databases. Cost: O(stakes in all databases).
+    /// Swaps the stakes of two databases. Cost: O(their stakes).
     pub(crate) fn swap(&mut self, one: u8, other: u8) {
-        if self.is_empty() {
-            return;
+        for database in [one, other] {
+            self.reindex(database, Self::remove_from_index);
         }
         self.databases.swap(usize::from(one), usize::from(other));
-        self.touch_databases(&[one, other]);
-        self.renumber(&|number| match number {
-            _ if number == one => Some(other),
-            _ if number == other => Some(one),
-            _ => Some(number),
-        });
-        self.touch_databases(&[one, other]);
+        for database in [one, other] {
+            self.reindex(database, Self::add_to_index);
+        }
     }
 
-    /// Changes the database of each path in the index, or removes the path for `None`.
-    fn renumber(&mut self, new_number: &dyn Fn(u8) -> Option<u8>) {
-        for (owner, paths) in std::mem::take(&mut self.owners).iter() {
-            for path in paths.keys() {
-                let Some(database) = new_number(path.database) else {
-                    self.footprint -= path.footprint();
-                    continue;
-                };
-                let path = ValuePath { database, ..path.clone() };
-                self.owners.get_or_default(*owner).insert(path, ());
+    /// Calls `change` for each value of `database` with each of its owners.
+    fn reindex(&mut self, database: u8, change: fn(&mut Self, Owner, &ValuePath)) {
+        let shards = self.databases.get(usize::from(database)).cloned().unwrap_or_default();
+        for (key, stakes) in shards.iter().flat_map(|shard| shard.iter()) {
+            for (element, stake) in stakes.iter() {
+                let path = ValuePath { database, key: key.clone(), element: element.clone() };
+                stake.owners().for_each(|owner| change(self, owner, &path));
             }
         }
     }
