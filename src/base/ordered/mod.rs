@@ -6,7 +6,8 @@
 //! take, and for the indexes that grow with the number of keys.
 //!
 //! Without this module and `task`, B-trees, their sorts and Tokio's tasks were two fifths of the
-//! code that the library generated. The price is a second kind of map.
+//! code that the library generated. With the standard maps, the release program has 5 % more code.
+//! The price is a second kind of map.
 
 mod iter;
 mod map;

@@ -4,8 +4,9 @@
 //! wait lists for each send. Here there is one list, and a receiver keeps its place on it between
 //! waits. Invariant: the version changes only while the value is locked for writing.
 //!
-//! The price of a channel of our own is concurrent code to maintain, so a seeded test compares it
-//! with Tokio's.
+//! With Tokio's channel and the standard maps, a write takes 15 % more instructions in `bench
+//! instructions`. The price of a channel of our own is concurrent code to maintain, so a seeded
+//! test compares it with Tokio's.
 
 use std::future::poll_fn;
 use std::sync::Arc;
