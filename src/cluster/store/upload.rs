@@ -128,7 +128,8 @@ impl Tail {
         self.extended_at = Instant::now();
         let index = leadership.confirm().await?;
         while !self.has_gap && self.chain.position.index < index {
-            if self.chain.inline_bytes() > INLINE_BYTES_MAX {
+            // The log counts memory, so a slice of small entries fills only a tenth of an object.
+            if self.chain.inline_bytes() >= OBJECT_BYTES / 2 {
                 self.spill(leadership, remote).await?;
             }
             let end = self.chain.position.index;

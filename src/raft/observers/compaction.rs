@@ -1,8 +1,9 @@
 //! Log compaction: decides on every node when to take a snapshot and how much of the log to purge.
 //!
 //! Entries that another node still needs are kept until the log reaches twice its limit, or
-//! [`retained_max`] for a connected node. Other entries covered by a snapshot are purged at the
-//! next check, so the log is bounded however fast it grows.
+//! exceeds a higher [`snapshot_threshold`] by that limit. For a connected node they are kept up to
+//! [`retained_max`]. Other entries covered by a snapshot are purged at the next check, so the log is
+//! bounded however fast it grows.
 
 use std::time::Duration;
 
@@ -57,15 +58,15 @@ impl Compaction {
         };
         let members = shared.match_indexes();
         let snapshot_index = replica.snapshot_index();
-        let twice = limit.max(threshold).saturating_mul(2);
+        let kept_max = limit.max(threshold).saturating_add(limit);
         let linked = replica.links.transport.linked();
         let members =
-            members.into_iter().filter(|(id, _)| size <= twice || linked.borrow().contains(id));
+            members.into_iter().filter(|(id, _)| size <= kept_max || linked.borrow().contains(id));
         let observers =
             shared.followers.next_indexes().into_iter().map(|next| (None, next.saturating_sub(1)));
         let needs: Vec<_> = members.map(|(id, index)| (Some(id), index)).chain(observers).collect();
         // Once the log is full, stop retaining entries for nodes that need more than half of it.
-        let retained = twice.max(retained_max(replica));
+        let retained = kept_max.max(retained_max(replica));
         let cutoff =
             if size > retained { replica.log.index_before_last(retained / 2) } else { None };
         // A store, if there is one, counts as a follower. It reports its own lag.
