@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use quorate_data::command::Level;
 use quorate_data::command::settings::Settings;
 use quorate_raft::replica::shared::Replica;
@@ -28,6 +29,11 @@ impl Consensus {
     /// On the leader, returns the reason why the feature level is not being raised.
     pub fn level_outlook(&self) -> Option<String> {
         self.shared.requests.features.outlook()
+    }
+
+    /// Asks the members, and names those that forbid [`Level::MINIMUM`].
+    pub fn obstacle_to_minimum_level(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(self.shared.requests.obstacle_to_minimum_level())
     }
 
     pub fn stuck_reason(&self) -> Option<String> {

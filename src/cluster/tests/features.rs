@@ -130,8 +130,12 @@ async fn a_member_with_a_lower_cap_holds_even_the_minimum_level_until_it_leaves(
     let mut nodes = fleet(&network, &[capped, new, new, new]).await;
     let refusal = error(&run(&nodes[1], "PFADD visitors ann").await);
     assert!(refusal.contains("node-1 has cluster.feature_level_max = 4"), "{refusal}");
+    let obstacle = nodes[1].consensus.obstacle_to_minimum_level().await;
+    assert_eq!(obstacle.as_deref(), Some("node node-1 has cluster.feature_level_max = 4"));
     retire(nodes.remove(0)).await;
     until("the level", || nodes.iter().all(|it| it.consensus.level() == Level::MINIMUM)).await;
+    network.isolate(nodes[2].candidate.placement.address);
+    assert_eq!(nodes[0].consensus.obstacle_to_minimum_level().await, None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -152,15 +152,20 @@ async fn reach_minimum_level(node: &Node) -> Result<(), String> {
     while node.level() < Level::MINIMUM && node.life().is_running() {
         let upgrade = Command::Cluster(ClusterCommand::Upgrade(Level::MINIMUM));
         let request = Request::One(Operation::new(0, upgrade));
-        match node.consensus().submit(vec![request]).await.as_deref() {
-            Ok([Reply::Error(refusal)]) => {
-                return Err(format!(
-                    "this release needs feature level {}. Remove a lower cluster.feature_level_max from all nodes, and run QUORATE.UPGRADE. The cluster has answered: {refusal}",
-                    Level::MINIMUM
-                ));
-            }
-            Ok(_) | Err(_) => sleep(timeouts::FAST_POLL_INTERVAL).await,
+        let replies = node.consensus().submit(vec![request]).await;
+        let Ok([Reply::Error(refusal)]) = replies.as_deref() else {
+            sleep(timeouts::FAST_POLL_INTERVAL).await;
+            continue;
+        };
+        if let Some(obstacle) = node.consensus().obstacle_to_minimum_level().await {
+            return Err(format!(
+                "this release needs feature level {}, but {obstacle}; remove that cap from all nodes first",
+                Level::MINIMUM
+            ));
         }
+        // A leader of an older release also waits for silent members.
+        tracing::warn!(%refusal, "waiting for the feature level to rise");
+        sleep(timeouts::UPKEEP_INTERVAL).await;
     }
     Ok(())
 }

@@ -85,6 +85,11 @@ impl Features {
 }
 
 impl Requests {
+    /// Returns the members that forbid [`Level::MINIMUM`], if any. A silent one does not.
+    pub async fn obstacle_to_minimum_level(&self) -> Option<String> {
+        Members::ask(self, None).await.check_level(Level::MINIMUM).err()
+    }
+
     /// Raises the cluster to `level` and waits until that is applied here. The inner error is the
     /// client's reply if the level is refused.
     pub(super) async fn require_level(
