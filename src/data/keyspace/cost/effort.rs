@@ -331,11 +331,11 @@ impl Reader<'_> {
             SortedSetCommand::Remove { members, .. }
             | SortedSetCommand::ScoreEach { members, .. } => members.len(),
             SortedSetCommand::RemoveSpan { key, span } => {
-                set(key).map_or(1, |set| set.ranks(span).len())
+                set(key).map_or(1, |set| set.ranks(span, self.keyspace.level).len())
             }
             SortedSetCommand::StoreRange { source: key, query, .. }
             | SortedSetCommand::Range { key, query, .. } => {
-                set(key).map_or(1, |set| set.query_ranks(query).len())
+                set(key).map_or(1, |set| set.query_ranks(query, self.keyspace.level).len())
             }
             SortedSetCommand::Pop { key, count, .. } => self.size_up_to(key, count.unwrap_or(1)),
             SortedSetCommand::PopFirst { keys, count, .. } => self.pop_size(keys, *count),

@@ -11,7 +11,6 @@ use triomphe::Arc;
 
 use super::pairs::{Pairs, Part};
 use crate::command::Level;
-use crate::command::sorted_set::Span;
 use crate::keyspace::collections::element::Element;
 use crate::keyspace::cost::footprint::FIELD_DEADLINES_COST;
 use crate::keyspace::cost::shape::Shape;
@@ -85,7 +84,7 @@ impl FieldDeadlines {
             return 0;
         }
         let count = |set: &SortedSet, now: Timestamp| {
-            set.ranks(&Span::Scores(Bound::Unbounded, Bound::Included(score(now)))).len()
+            set.ranks_by_score(Bound::Unbounded, Bound::Included(score(now))).len()
         };
         let (steady, unix) = clocks.steady_and_unix();
         count(&self.steady, steady).saturating_add(count(&self.unix, unix))

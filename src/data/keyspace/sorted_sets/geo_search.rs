@@ -13,7 +13,6 @@ use super::members::{RankIter, SortedSet};
 use super::trigonometry::{asin, cos, sin};
 use crate::command::geo::{Search, Shape};
 use crate::command::geohash::{Cell, DEPTH_MAX, Point};
-use crate::command::sorted_set::Span;
 
 /// In meters.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
@@ -133,7 +132,7 @@ impl Area {
     /// Returns the rank range of the members in each covering cell.
     pub(super) fn candidates(self, set: &SortedSet) -> Vec<Range<usize>> {
         let ranks = |(first, end): (f64, f64)| {
-            set.ranks(&Span::Scores(Bound::Included(first), Bound::Excluded(end)))
+            set.ranks_by_score(Bound::Included(first), Bound::Excluded(end))
         };
         self.cells().into_iter().map(Cell::scores).map(ranks).collect()
     }

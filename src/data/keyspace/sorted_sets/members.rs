@@ -11,6 +11,7 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use triomphe::Arc;
 
+use crate::command::Level;
 use crate::command::sorted_set::{Query, Span};
 use crate::keyspace::collections::integers;
 use crate::keyspace::collections::packed::Packed;
@@ -256,30 +257,55 @@ impl SortedSet {
         removed
     }
 
-    pub(crate) fn ranks(&self, span: &Span) -> Range<usize> {
-        let (first, end) = match span {
+    pub(crate) fn ranks(&self, span: &Span, level: Level) -> Range<usize> {
+        let (first, last) = match span {
             Span::Ranks(first, last) => return ranks_between(*first, *last, self.len()),
-            Span::Scores(first, last) => {
-                let before = |bound: &Bound<f64>, is_end: bool| {
-                    self.count_before(|entry| comes_before(&entry.score, bound, is_end))
-                };
-                (before(first, false), before(last, true))
-            }
-            Span::Members(first, last) => {
-                let before = |bound: &Bound<Bytes>, is_end: bool| {
-                    let bound = bound.as_ref().map(|name| &name[..]);
-                    self.count_before(|entry| comes_before(&self.name(entry), &bound, is_end))
-                };
-                (before(first, false), before(last, true))
+            Span::Scores(first, last) => return self.ranks_by_score(*first, *last),
+            Span::Members(first, last) => (first, last),
+        };
+        let score = |rank| self.at_rank(rank).map(|(_, score)| score);
+        let is_mixed = level >= Level::V0_9 && score(0) != score(self.len().saturating_sub(1));
+        let before = |bound: &Bound<Bytes>, is_end: bool| {
+            let bound = bound.as_ref().map(|name| &name[..]);
+            let is_before = |name: &[u8]| comes_before(&name, &bound, is_end);
+            if is_mixed {
+                self.bisect_ranks(is_before)
+            } else {
+                self.count_before(|entry| is_before(self.name(entry)))
             }
         };
-        first..end.max(first)
+        let start = before(first, false);
+        start..before(last, true).max(start)
+    }
+
+    pub(crate) fn ranks_by_score(&self, first: Bound<f64>, last: Bound<f64>) -> Range<usize> {
+        let before = |bound: Bound<f64>, is_end: bool| {
+            self.count_before(|entry| comes_before(&entry.score, &bound, is_end))
+        };
+        let start = before(first, false);
+        start..before(last, true).max(start)
+    }
+
+    /// Like [`Self::count_before`], for names that are out of order because their scores differ.
+    /// Redis leaves that result unspecified. A search of the tree would depend on its shape, which
+    /// differs between replicas. Cost: O(log² n).
+    fn bisect_ranks(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
+        let mut ranks = 0..self.len();
+        while !ranks.is_empty() {
+            let middle = ranks.start.midpoint(ranks.end);
+            if self.at_rank(middle).is_some_and(|(name, _)| is_before(name)) {
+                ranks.start = middle + 1;
+            } else {
+                ranks.end = middle;
+            }
+        }
+        ranks.start
     }
 
     /// Returns the ranks that `query` selects, after applying its direction, offset and limit.
-    pub(crate) fn query_ranks(&self, query: &Query) -> Range<usize> {
+    pub(crate) fn query_ranks(&self, query: &Query, level: Level) -> Range<usize> {
         let len = self.len();
-        let Range { start, end } = self.ranks(&query.span);
+        let Range { start, end } = self.ranks(&query.span, level);
         // Reversed ranks count from the highest score, and take no offset or limit.
         if let (Span::Ranks(..), true) = (&query.span, query.is_reversed) {
             return len - end..len - start;
@@ -441,7 +467,7 @@ mod tests {
         for score in [-5.0, -1.0, 0.0, 2.5, 3.0] {
             let below = all.iter().filter(|(_, other)| *other < score).count();
             let up_to = all.iter().filter(|(_, other)| *other <= score).count();
-            let from = |first, last| set.ranks(&Span::Scores(first, last));
+            let from = |first, last| set.ranks_by_score(first, last);
             assert_eq!(from(Bound::Included(score), Bound::Included(score)), below..up_to);
             assert_eq!(from(Bound::Unbounded, Bound::Excluded(score)), 0..below);
             assert_eq!(from(Bound::Excluded(score), Bound::Unbounded), up_to..all.len());
@@ -514,7 +540,7 @@ mod tests {
             let max = limit.unwrap_or(u64::MAX);
             let max = usize::try_from(max).unwrap_or(usize::MAX);
             let expected = all.into_iter().skip(usize::try_from(skip).unwrap()).take(max);
-            let ranks = set.query_ranks(&Query { span, is_reversed, offset, limit });
+            let ranks = set.query_ranks(&Query { span, is_reversed, offset, limit }, Level::NEWEST);
             prop_assert!(RankIter::new(set, ranks, is_reversed).eq(expected));
         }
     }

@@ -32,7 +32,7 @@ impl Reader<'_> {
             }
             SortedSetCommand::Count { key, span } => {
                 let set = self.collection::<SortedSet>(key)?;
-                Ok(Reply::count(set.map_or(0, |set| set.ranks(span).len())))
+                Ok(Reply::count(set.map_or(0, |set| set.ranks(span, self.keyspace.level).len())))
             }
             SortedSetCommand::Rank { key, member, is_reversed, with_score } => {
                 self.sorted_rank(key, member, *is_reversed, *with_score)
@@ -108,7 +108,7 @@ impl Reader<'_> {
 
     fn sorted_range(&self, key: &Bytes, query: &Query) -> Result<RankIter, Error> {
         let set = self.collection::<SortedSet>(key)?.cloned().unwrap_or_default();
-        let ranks = set.query_ranks(query);
+        let ranks = set.query_ranks(query, self.keyspace.level);
         Ok(RankIter::new(set, ranks, query.is_reversed))
     }
 
@@ -315,7 +315,7 @@ impl Writer<'_> {
             Span::Members(..) => What::RemoveNames,
         };
         let set = self.reader().collection::<SortedSet>(key)?;
-        let ranks = set.map_or(0..0, |set| set.ranks(span));
+        let ranks = set.map_or(0..0, |set| set.ranks(span, self.keyspace.level));
         Ok(Reply::count(self.sorted_take(key, ranks, what)?.len()))
     }
 

@@ -198,6 +198,24 @@ fn restored_replica_agrees_in_either_form_and_forks_keep_their_state() {
 }
 
 #[test]
+fn lexical_range_of_mixed_scores_is_the_same_on_a_restored_replica() {
+    let mut original = Runner::new();
+    let mut random = Random::new(1);
+    for number in 0..3000 {
+        original.run(&format!("ZADD z {} m{number}", random.below(1000)));
+    }
+    let mut replica = Runner::new();
+    replica.keyspace = restore(&chunks(&original.keyspace)).unwrap();
+    for number in (100..1000).step_by(7) {
+        for command in ["ZLEXCOUNT", "ZREMRANGEBYLEX"] {
+            let request = format!("{command} z [m{number} (m{}", number + 2);
+            assert_eq!(original.run(&request), replica.run(&request), "{request}");
+        }
+    }
+    assert_eq!(original.run("ZRANGE z 0 -1"), replica.run("ZRANGE z 0 -1"));
+}
+
+#[test]
 fn size_follows_the_level_without_a_write_to_any_key() {
     let mut runner = Runner::new();
     runner.keyspace.level = Level::V0_5;
