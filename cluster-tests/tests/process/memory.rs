@@ -109,6 +109,18 @@ async fn fill_and_restart(is_durable: bool) -> Outcome {
 }
 
 #[tokio::test]
+async fn the_error_at_an_automatic_limit_names_its_origin() -> Outcome {
+    let _guard = CPU_LOCK.write().await;
+    let cluster = start_limited(1, false).await?;
+    let mut client = cluster.node(1)?.client().await?;
+    fill(&mut client, &["SETRANGE # 8000000 V"], 8).await?;
+    let refusal = client.ask("SETRANGE more 8000000 x").await?;
+    let is_explained = |text: String| text.ends_with("that this process gets from ulimit");
+    assert!(refusal.error_text().is_some_and(is_explained), "{refusal}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn full_nodes_in_memory_survive_restart_and_take_in_a_new_node() -> Outcome {
     fill_and_restart(false).await
 }

@@ -9,6 +9,7 @@ mod durable;
 mod idle;
 mod jobs;
 mod light;
+mod log_size;
 mod logged_messages;
 mod operators;
 mod panics;
