@@ -5,8 +5,8 @@
 //! reporter would.
 //!
 //! The addon handles these signals because only the process itself can report the running room when
-//! its container and its disk vanish with it. The price is that this file has unsafe
-//! code, and that a crashed process lives a little longer.
+//! its container and its disk vanish with it. The price is that this file has unsafe code, and
+//! that a crashed process lives a little longer.
 //!
 //! Invariants: the earlier handler runs first, so V8 still catches the traps of WebAssembly. The
 //! process ends with the same signal as without this module, at most `HOLD_MAX_MS` later. The

@@ -306,7 +306,8 @@ impl PruneTable {
     }
 
     /// Returns the needs of a pattern that may match any channel. A needless graft is harmless: the
-    /// publisher sends the channel until it is pruned again.
+    /// publisher sends the channel until it is pruned again. The price is that the subscriber hears
+    /// of a loss from each broken publisher with prunes, even if none of them matches.
     fn everything(&mut self) -> Needs {
         let mut needs = Needs::default();
         if !std::mem::replace(&mut self.is_all_grafted, true) {
