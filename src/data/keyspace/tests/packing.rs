@@ -201,9 +201,11 @@ fn restored_replica_agrees_in_either_form_and_forks_keep_their_state() {
 fn lexical_range_of_mixed_scores_is_the_same_on_a_restored_replica() {
     let mut original = Runner::new();
     let mut random = Random::new(1);
-    for number in 0..3000 {
+    for number in 0..6000 {
         original.run(&format!("ZADD z {} m{number}", random.below(1000)));
     }
+    // A restored tree has never had these members, and so has other leaves.
+    original.run("ZREMRANGEBYSCORE z 250 750");
     let mut replica = Runner::new();
     replica.keyspace = restore(&chunks(&original.keyspace)).unwrap();
     for number in (100..1000).step_by(7) {
