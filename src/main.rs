@@ -63,6 +63,7 @@ fn log_to_stderr(default: &str) -> Result<(), Failure> {
     use tracing_subscriber::EnvFilter;
     let usage_error = |message: String| Failure::Usage(format!("QUORATE_LOG: {message}"));
     let filter = match std::env::var("QUORATE_LOG") {
+        Ok(text) if text.is_empty() => EnvFilter::new(default),
         Ok(text) if text != "info" => {
             EnvFilter::try_new(text).map_err(|error| usage_error(error.to_string()))?
         }

@@ -252,6 +252,10 @@ pub(super) struct HttpAccess {
 /// Normalizes `HOST:PORT` or a URL to a URL without a trailing slash.
 fn http_url(text: &str) -> Result<String, &'static str> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+    // In a URL, a lone number is an IP address, which would get the request and its password.
+    if rest.trim_end_matches('/').parse::<u32>().is_ok() {
+        return Err("give the address before the port, as in 127.0.0.1:7380");
+    }
     match scheme.to_ascii_lowercase().as_str() {
         scheme @ ("http" | "https") => Ok(format!("{scheme}://{}", rest.trim_end_matches('/'))),
         _ => Err("give IP:PORT, or an http:// or https:// URL; a quorate:// URL goes after --url"),
@@ -410,5 +414,13 @@ mod tests {
         ] {
             assert!(parse_time(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_port_without_an_address_is_refused() {
+        for text in ["7380", "http://7380/"] {
+            assert!(http_url(text).is_err(), "{text}");
+        }
+        assert_eq!(http_url("127.0.0.1:7380").as_deref(), Ok("http://127.0.0.1:7380"));
     }
 }

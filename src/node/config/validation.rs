@@ -73,7 +73,11 @@ impl<R, H> File<R, H> {
         }
         cluster.shared().check()?;
         if let Some(level) = cluster.feature_level_max.filter(|it| *it < Level::MINIMUM.number()) {
-            return Err(Error::range("cluster.feature_level_max", level, "at least 5"));
+            return Err(Error::range(
+                "cluster.feature_level_max",
+                level,
+                "at least 5; remove the key, or set 5",
+            ));
         }
         if cluster.secret_file_previous.is_some() && !cluster.has_secret() {
             let key = "cluster.secret_file_previous";

@@ -144,7 +144,7 @@ fn origin_of_limit(consensus: &Consensus) -> String {
     let is_smallest = consensus.usage().limit >= Some(consensus.own_capacity());
     match consensus.own_memory().filter(|_| is_smallest) {
         Some((memory, origin)) => format!(
-            "; the limit is about a quarter of the {} that this process gets from {origin}",
+            "; the limit is a quarter of what the log leaves of the {} that this process gets from {origin}",
             ByteSize(memory)
         ),
         None => {
