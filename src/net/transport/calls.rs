@@ -302,12 +302,10 @@ where
         tokio::select! {
             biased;
             Some(done) = running.join_next() => {
-                replies.push(done);
+                replies.extend(done);
                 while replies.len() < BATCH_MAX && let Some(done) = running.try_join_next() {
-                    replies.push(done);
+                    replies.extend(done);
                 }
-                let mut frames = replies.drain(..).flatten().collect();
-                sender.send_all(&mut frames).await?;
             }
             frame = receiver.receive(), if running.len() < concurrency_max.max(1) => {
                 let Some(frame) = frame? else { break };
@@ -318,9 +316,17 @@ where
                         return Err(Error::Malformed { what: "call" });
                     }
                     let number = frame.get_u64();
-                    running.spawn(run_handler(number, limit, handler(remote.clone(), frame)));
+                    let mut call = run_handler(number, limit, handler(remote.clone(), frame)).boxed();
+                    // A call that need not wait costs no task.
+                    match (&mut call).now_or_never() {
+                        Some(reply) => replies.push(reply),
+                        None => _ = running.spawn(call),
+                    }
                 }
             }
+        }
+        if !replies.is_empty() {
+            sender.send_all(&mut replies).await?;
         }
     }
     while let Some(done) = running.join_next().await {

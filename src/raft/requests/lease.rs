@@ -15,6 +15,7 @@ use quorate_base::time::Timestamp;
 use tokio::time::timeout;
 
 use super::shared::Requests;
+use crate::replica::cluster_time::Drift;
 use crate::replica::lease::GrantedLease;
 use crate::replica::raft::Types;
 use crate::replica::restart::PROMISE_MAX;
@@ -27,45 +28,58 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Requests {
     /// Returns `true` if `lease` has been valid ever since it was granted.
-    pub(super) fn is_lease_valid(&self, lease: &GrantedLease) -> bool {
+    fn is_lease_valid(&self, lease: &GrantedLease) -> bool {
         lease.is_valid(self.replica.lease_stamp()) && !self.replica.yield_promise.is_active()
     }
 
-    pub(super) fn valid_lease(&self) -> Option<GrantedLease> {
+    fn valid_lease(&self) -> Option<GrantedLease> {
         self.replica.lease.last().filter(|lease| self.is_lease_valid(lease))
     }
 
-    /// Renews the lease in the background once half of it has elapsed.
-    pub(super) fn renew_lease(&self) {
+    /// Returns the read index, if this node has a valid lease. Renews the lease in the background
+    /// once half of it has elapsed.
+    pub(super) fn index_by_lease(&self) -> Option<u64> {
+        let lease = self.replica.lease.last()?;
+        // The engine records a commit before it applies the entry. Other nodes can only have
+        // acknowledged up to the commit index that this node has sent or delegated.
+        let index = lease.committed.max(self.replica.log.committed_index());
+        let index = index.max(self.replica.links.committed());
+        // Check last: a lease that is still valid was valid when the index was read.
+        if !self.is_lease_valid(&lease) {
+            return None;
+        }
         if self.replica.lease.take_renewal(self.replica.clock.elapsed()) {
             self.read_indexes.renew();
         }
+        Some(index)
+    }
+
+    /// Returns the time of a read on the lease, and the index that this node must have applied.
+    fn read_point(&self) -> Option<(Timestamp, u64)> {
+        // Read the time first, so that the index covers every TTL extension committed by then.
+        let at = self.replica.state.stamp();
+        let index = self.index_by_lease().filter(|_| self.replica.may_serve())?;
+        Some((at, index))
     }
 
     /// Confirms a read locally if this node has a valid lease. Returns the leader's time.
     pub async fn confirm_by_lease(&self) -> Option<Timestamp> {
         self.valid_lease()?;
         self.sync_unix_time().await;
-        // Read the time first, so that the index covers every TTL extension committed by then.
-        let at = self.replica.state.stamp();
-        let lease = self.replica.lease.last()?;
-        // Writes acknowledged here are applied. Other nodes can only have acknowledged up to the
-        // commit index that this node sent or delegated.
-        let index = lease.committed.max(self.replica.links.committed());
-        // Check last: a lease that is still valid was valid when the index was read.
-        if !self.is_lease_valid(&lease) {
-            return None;
-        }
-        if !self.replica.may_serve() {
-            return None;
-        }
-        self.renew_lease();
+        let (at, index) = self.read_point()?;
         if self.replica.state.applied_index() < index {
             let mut applied = self.replica.state.applied();
             let reached = applied.wait_for(|applied| *applied >= index);
             timeout(APPLY_TIMEOUT, reached).await.ok()?.ok()?;
         }
         Some(at)
+    }
+
+    /// Like [`Self::confirm_by_lease`], but returns `None` where that would wait.
+    pub fn try_confirm(&self) -> Option<Timestamp> {
+        self.valid_lease().filter(|_| self.replica.state.time.drift() == Drift::None)?;
+        let (at, index) = self.read_point()?;
+        (self.replica.state.applied_index() >= index).then_some(at)
     }
 
     /// Returns this node's last vote, and how long it promises to grant no other.

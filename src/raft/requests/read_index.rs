@@ -80,7 +80,7 @@ pub async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>) -> An
     shared.sync_unix_time().await;
     // Read the time first, so that the index covers every TTL extension committed by then.
     let at = shared.replica.state.stamp();
-    let mut index = shared.index_by_lease().await;
+    let mut index = shared.index_by_lease();
     if index.is_none() {
         index = shared.index_by_pair(caller, vote).await;
     }
@@ -148,14 +148,6 @@ impl Requests {
             delegated.filter(|(vote, _)| vote.leader_id == leader.vote.leader_id)?;
         leader.committed = leader.committed.max(delegated);
         (!self.replica.yield_promise.is_active()).then_some(leader)
-    }
-
-    async fn index_by_lease(&self) -> Option<u64> {
-        let lease = self.valid_lease()?;
-        let leader = self.leader_state().await?;
-        self.renew_lease();
-        // Check again: the lease may have expired during the await.
-        self.is_lease_valid(&lease).then_some(leader.committed)
     }
 
     /// Returns the commit index if this leader and the caller's `vote` make a majority.

@@ -261,6 +261,11 @@ impl LogStore {
         self.0.memory.lock().membership_index
     }
 
+    /// Returns the commit index. The engine records it before it applies the entries up to it.
+    pub(crate) fn committed_index(&self) -> u64 {
+        self.0.memory.lock().committed.map_or(0, |id| id.index())
+    }
+
     pub fn is_used(&self) -> bool {
         let memory = self.0.memory.lock();
         !memory.log.is_empty() || memory.purged.is_some() || memory.vote.is_some()
