@@ -26,6 +26,8 @@ const MATCHMAKER_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]MatchMaker\./;
 const SERVER_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]Server\./;
 const LOBBY_FILE = /@colyseus[\\/]core[\\/]\w+[\\/]matchmaker[\\/]Lobby\./;
 const FRAMES_MAX = 18;
+/** Without wrappers, a join's stack begins with the driver, `findOneRoomAvailable` and the caller of that. */
+const JOIN_FRAMES = 3;
 /**
  * The error codes for which a retry cannot help (HTTP 500). All others mean that the cluster is unavailable (HTTP 503).
  */
@@ -56,11 +58,13 @@ const callingFiles = () => currentFrames(FRAMES_MAX).map((site) => String(site.g
 /**
  * Returns the frames of the matchmaker that have led to this call, the innermost first. Wrappers of the presence or the
  * driver are skipped, which sets `isWrapped`. The list ends at a caller outside the matchmaker.
+ *
+ * @param {NodeJS.CallSite[]} frames
  */
-function matchmakerCallers() {
+function matchmakerCallers(frames) {
   const sites = [];
   let isWrapped = false;
-  for (const site of currentFrames(FRAMES_MAX)) {
+  for (const site of frames) {
     const file = String(site.getFileName());
     // A function that only awaits the result has not made the call.
     if (/** @type {any} */ (site).isAsync?.()) break;
@@ -77,7 +81,9 @@ function matchmakerCallers() {
  * `@colyseus/core` 0.17 and 0.18, `MatchMaker.ts`.
  */
 function searchOfJoin() {
-  const { sites, isWrapped } = matchmakerCallers();
+  // Each frame takes time, and a crowd brings a thousand joins in one turn of the event loop.
+  const nearest = matchmakerCallers(framesBelow(searchOfJoin, JOIN_FRAMES));
+  const { sites, isWrapped } = nearest.sites.length > 1 ? nearest : matchmakerCallers(currentFrames(FRAMES_MAX));
   const caller = sites[0]?.getFunctionName();
   if (caller === "findOneRoomAvailable") return sites[1] && { site: sites[1], isWrapped };
   // The only search in a nameless function is that of `joinOrCreate`, for the room that another join has created.

@@ -66,7 +66,7 @@ function tracingHook(prepare) {
 }
 
 /** Returns the stack frames of the callers of `callee`, which must be running. @param {Function} callee */
-const framesBelow = (callee) => framesIn(traceOf(callee));
+const framesBelow = (callee, frames = FRAMES) => framesIn(traceOf(callee, frames));
 
 /** Returns the file of the code that has called into this package. */
 const callingFile = () =>
