@@ -11,7 +11,14 @@ const PLAIN_INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 #[must_use]
 pub fn text(number: f64) -> String {
     if number.fract() == 0.0 && number.abs() < PLAIN_INTEGER_MAX {
-        return format!("{number:.0}");
+        // Formatting an integer is many times faster than formatting a float.
+        #[expect(clippy::cast_possible_truncation, reason = "it is whole, and below 2^62")]
+        let whole = number as i64;
+        return if whole == 0 && number.is_sign_negative() {
+            "-0".into()
+        } else {
+            whole.to_string()
+        };
     }
     if !number.is_finite() {
         return number.to_string();
