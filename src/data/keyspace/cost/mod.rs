@@ -23,8 +23,8 @@
 //! | A claim, whose own bytes are its name and its saved state | 384 |
 //! | A function, whose own bytes are its name, its description and its library's code | 384 |
 //!
-//! A list or hash is *small* with up to 256 elements, and a set or sorted set with up to 128, if
-//! they have at most 8 KiB together. A set of up to 512 integers is small too.
+//! A list or hash is *small* with up to 512 elements, and a set or sorted set with up to 128, if
+//! they have at most 14 KiB together. A set of up to 512 integers is small too.
 //!
 //! Below feature level 6, no collection counts as small. A key then costs 112, its expiry time 72
 //! and the key again, and the expiry times of fields lack the 128.

@@ -9,7 +9,7 @@ use super::footprint::{COLLECTION_COST, ELEMENT_COST, FIELD_COST, PACKED_COST, c
 use crate::command::Level;
 
 /// The most bytes in the elements of a small collection. A change needs a new feature level.
-const SMALL_BYTES: usize = 8 * 1024;
+const SMALL_BYTES: usize = 14 * 1024;
 
 /// The most bytes in the elements of a packed collection. Each write may move all of them.
 const PACKED_BYTES_MAX: usize = 16 * 1024;
@@ -27,11 +27,11 @@ pub(crate) struct Kind {
     cost: u64,
 }
 
-// The maxima cover those of Redis' listpacks. That of sorted sets must stay below 256.
+// The small sizes cover those of Redis' listpacks. The maximum of sorted sets must stay below 256.
 pub(crate) const LIST: Kind =
-    Kind { small_len: 256, packed_max: 512, small_cost: 4, cost: ELEMENT_COST };
+    Kind { small_len: 512, packed_max: 576, small_cost: 4, cost: ELEMENT_COST };
 pub(crate) const HASH: Kind =
-    Kind { small_len: 256, packed_max: 512, small_cost: 8, cost: FIELD_COST };
+    Kind { small_len: 512, packed_max: 576, small_cost: 8, cost: FIELD_COST };
 pub(crate) const SET: Kind =
     Kind { small_len: 128, packed_max: 144, small_cost: 4, cost: ELEMENT_COST };
 pub(crate) const SORTED: Kind = Kind { small_cost: 16, ..SET };

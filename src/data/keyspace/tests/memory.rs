@@ -32,7 +32,7 @@ fn recount(
     is_new: bool,
 ) -> (u64, bool) {
     let bytes: usize = lengths.iter().sum();
-    let is_small = is_new && lengths.len() <= max && bytes <= 8192;
+    let is_small = is_new && lengths.len() <= max && bytes <= 14 * 1024;
     (bytes as u64 + lengths.len() as u64 * if is_small { small } else { large }, is_small)
 }
 
@@ -46,7 +46,7 @@ fn recount_value(value: &Value, is_new: bool) -> u64 {
             recount(set.iter().map(|it| it.len()).collect(), (128, 4, ELEMENT_COST), is_new)
         }
         Value::List(list) => {
-            recount(list.iter().map(|it| it.len()).collect(), (256, 4, ELEMENT_COST), is_new)
+            recount(list.iter().map(|it| it.len()).collect(), (512, 4, ELEMENT_COST), is_new)
         }
         Value::Sorted(set) => recount(set.iter().map(|it| it.0.len()).collect(), sorted, is_new),
         Value::Hash(hash) => {
@@ -59,7 +59,7 @@ fn recount_value(value: &Value, is_new: bool) -> u64 {
             });
             let overhead = if is_new && ttls != [0, 0] { 128 } else { 0 };
             let lengths = hash.iter().map(|(field, value)| field.len() + value.len()).collect();
-            let (fields, is_small) = recount(lengths, (256, 8, FIELD_COST), is_new);
+            let (fields, is_small) = recount(lengths, (512, 8, FIELD_COST), is_new);
             (fields + ttls[0] + ttls[1] + overhead, is_small)
         }
         Value::Stream(stream) => {

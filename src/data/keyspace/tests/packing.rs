@@ -240,7 +240,7 @@ fn size_follows_the_level_without_a_write_to_any_key() {
 #[test]
 fn collection_ceases_to_be_small_only_if_its_new_size_fits() {
     for (request, small_max) in
-        [("HSET k f# v", 256), ("RPUSH k e#", 256), ("SADD k m#", 128), ("ZADD k 1 m#", 128)]
+        [("HSET k f# v", 512), ("RPUSH k e#", 512), ("SADD k m#", 128), ("ZADD k 1 m#", 128)]
     {
         let mut runner = Runner::new();
         runner.keyspace.apply(1, &agreement(8000));
