@@ -74,7 +74,9 @@ pub enum Error {
         report: String,
     },
     /// The copy has not caught up. Nothing has changed; try again.
-    #[error("the copy has not caught up within {0:?}; nothing has changed")]
+    #[error(
+        "the copy has not caught up within {0:?}; nothing has changed. Run `quorate follow` without arguments to see why"
+    )]
     Late(Duration),
     /// The operation is not possible in the current stage, or with this Redis.
     #[error("{0}")]

@@ -255,19 +255,33 @@ fn without_comparison(words: &[Bytes]) -> Option<Vec<Bytes>> {
     Some(plain)
 }
 
-/// Parses a replicated command. Redis replicates an approximate trim as an exact one but keeps
-/// `LIMIT`, which is invalid for clients, so a failed parse is retried without it.
+/// Options of `XADD` and `XTRIM` that have no effect on a replica, with the number of their words.
+/// Redis replicates an approximate trim as an exact one but keeps `LIMIT`, which is invalid for
+/// clients. It replicates an idempotent `XADD` only if the entry was new.
+const SPENT_OPTIONS: [(&str, usize); 3] = [("limit", 2), ("idmp", 3), ("idmpauto", 2)];
+
+/// Parses a replicated command. Options come before fields, so a failed parse is retried without
+/// the first of the [`SPENT_OPTIONS`].
 fn parse(words: &[Bytes]) -> Result<Command, command::Error> {
     if let Some(plain) = without_comparison(words) {
         return Command::parse(&plain);
     }
-    Command::parse(words).or_else(|error| {
-        let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-        let trims = words.first().is_some_and(|name| is(name, "xadd") || is(name, "xtrim"));
-        let limit = words.iter().enumerate().skip(2).find(|(_, word)| trims && is(word, "limit"));
-        let (before, rest) = words.split_at(limit.ok_or(error)?.0);
-        Command::parse(&[before, rest.get(2..).unwrap_or_default()].concat())
-    })
+    let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    let mut parsed = Command::parse(words);
+    if parsed.is_ok() || !words.first().is_some_and(|name| is(name, "xadd") || is(name, "xtrim")) {
+        return parsed;
+    }
+    let mut words = words.to_vec();
+    for _ in SPENT_OPTIONS {
+        let spent = words.iter().enumerate().skip(2).find_map(|(at, word)| {
+            let (_, count) = SPENT_OPTIONS.iter().find(|(name, _)| is(word, name))?;
+            Some(at..words.len().min(at + count))
+        });
+        let Some(spent) = spent.filter(|_| parsed.is_err()) else { break };
+        words.drain(spent);
+        parsed = Command::parse(&words);
+    }
+    parsed
 }
 
 #[cfg(test)]
@@ -275,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicated_set_drops_its_comparison() {
+    fn replicated_command_drops_the_options_that_redis_has_applied() {
         let words = |text: &'static str| text.split(' ').map(Bytes::from).collect::<Vec<_>>();
         for (sent, applied) in [
             ("SET k v IFEQ old", "SET k v"),
@@ -283,6 +297,12 @@ mod tests {
             ("SET k v IFDEQ e6c632b61e964e1f XX PXAT 9", "SET k v XX PXAT 9"),
             ("SET ifeq ifeq NX", "SET ifeq ifeq NX"),
             ("MSET a b ifeq c", "MSET a b ifeq c"),
+            ("XADD s IDMP p limit 1-1 idmp 1", "XADD s 1-1 idmp 1"),
+            (
+                "XADD idmp IDMPAUTO p MAXLEN = 5 LIMIT 9 1-1 limit 1",
+                "XADD idmp MAXLEN 5 1-1 limit 1",
+            ),
+            ("XADD s MAXLEN = 5 LIMIT 9 1-1 idmpauto 1 a b", "XADD s MAXLEN 5 1-1 idmpauto 1 a b"),
         ] {
             assert_eq!(parse(&words(sent)).unwrap(), Command::parse(&words(applied)).unwrap());
         }

@@ -34,6 +34,8 @@ pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         }
         if arguments.keyword("nomkstream") {
             only_existing = true;
+        } else if arguments.keyword("idmp") || arguments.keyword("idmpauto") {
+            return Err(Error::text("ERR XADD does not support IDMP and IDMPAUTO"));
         } else if !options.take(arguments)? {
             break StreamId::parse_new(&arguments.take()?)?;
         }
