@@ -45,6 +45,18 @@ const presence = new ClusterPresence({
   http: flags.http,
   config: readFileSync(flags.config, "utf8"),
 });
+
+/** The last read of each key. */
+const lastReads = new Map();
+
+/** Reads a key through the presence, which at the leader is a direct read. */
+function read(key) {
+  if (process.env.QUORATE_TEST_PLANT !== "stale-game-reads") return presence.get(key);
+  const last = lastReads.get(key);
+  lastReads.set(key, presence.get(key));
+  return last ? lastReads.get(key).then(() => last) : lastReads.get(key);
+}
+
 const server = new Server({
   presence,
   driver: new ClusterDriver(presence),
@@ -56,6 +68,12 @@ const server = new Server({
       const rooms = await matchMaker.query({ name: "table" });
       response.json(rooms.map((room) => room.roomId));
     });
+    app.get("/keys/:key", ({ params }, response) =>
+      read(params.key).then(
+        (value) => response.json(value && Number(value)),
+        (error) => response.status(503).json(error.message),
+      ),
+    );
   },
 });
 server.define("table", Table);

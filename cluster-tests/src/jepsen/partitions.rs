@@ -56,6 +56,8 @@ pub struct PartitionsLine {
 pub(super) enum Plant {
     /// The Rust program reads from its own copy, without asking whether that is current
     StaleReads,
+    /// The Colyseus servers answer each read of a key with the result of the one before
+    StaleGameReads,
     /// Each Colyseus room removes its own listing after a while
     LostListings,
 }

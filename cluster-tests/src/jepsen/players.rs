@@ -2,7 +2,11 @@
 //!
 //! Both programs are in `cluster-tests/jepsen/colyseus`. `run` installs their packages, and names
 //! the installed copy in an environment variable.
+//!
+//! The servers also read the registers that the other clients write. So the checker sees the reads
+//! of Node.js, which do not pass through a Redis port.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -11,15 +15,17 @@ use std::time::Duration;
 use quorate::time::Clock;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
-use super::journal::Journal;
+use super::journal::{Journal, operation};
 use super::workload::Workload;
-use crate::check::history::{self, Line};
+use crate::check::history::{self, Answer, Call, Line, Outcome as Known};
 use crate::harness::failure::{Failure, Outcome, ensure};
-use crate::harness::process::Cluster;
+use crate::harness::process::{Cluster, http_get};
 
 const FOLDER_VARIABLE: &str = "QUORATE_TEST_GAME";
+/// How often each server reads a register. That is often enough to keep a leader's lease.
+const READ_INTERVAL: Duration = Duration::from_millis(30);
 
 /// The installed game, and the slots of its servers.
 #[derive(Debug)]
@@ -61,6 +67,11 @@ impl Game {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn()?;
         let output = child.stdout.take().ok_or_else(|| Failure::new("no output"))?;
+        let mut registers = JoinSet::new();
+        for &slot in &self.slots {
+            let address = cluster.address(slot).ok_or_else(|| Failure::new("no address"))?;
+            registers.spawn(read_registers(Arc::clone(journal), slot, address));
+        }
         let journal = Arc::clone(journal);
         let reader = tokio::spawn(async move {
             let mut lines = BufReader::new(output).lines();
@@ -72,7 +83,34 @@ impl Game {
             }
             Ok(())
         });
-        Ok(Players { child, reader })
+        Ok(Players { child, reader, registers })
+    }
+}
+
+/// Lets a server read the newest register again and again. No read waits for an earlier one, so a
+/// paused server finds some that began after another node had taken over.
+async fn read_registers(journal: Arc<Journal>, slot: usize, address: SocketAddr) {
+    let mut reads = JoinSet::new();
+    loop {
+        tokio::time::sleep(READ_INTERVAL).await;
+        while reads.try_join_next().is_some() {}
+        let is_register = |key: &String| Workload::from_key(key) == Some(Workload::Register);
+        let keys = journal.live_keys().into_iter().filter(is_register);
+        let Some(key) = keys.max_by_key(|key| (key.len(), key.clone())) else { continue };
+        let journal = Arc::clone(&journal);
+        reads.spawn(async move {
+            let invoked = journal.now();
+            // A failed read says nothing about the register.
+            if let Ok((200, body)) = http_get(address, &format!("/keys/{key}")).await {
+                let times = (invoked, journal.now());
+                let Ok(value) = serde_json::from_str(&body) else {
+                    return journal.record_error(format!("a server has read {body} from {key}"));
+                };
+                let (client, outcome) = (journal.next_client(), Known::Ok(Answer::Value(value)));
+                let read = operation(client, slot, &key, Call::Read, times, outcome);
+                journal.record_op(Workload::Register, read);
+            }
+        });
     }
 }
 
@@ -80,11 +118,13 @@ impl Game {
 pub(super) struct Players {
     child: Child,
     reader: JoinHandle<Outcome>,
+    registers: JoinSet<()>,
 }
 
 impl Players {
     /// Lets the players finish their requests, and waits until they have ended.
     pub(super) async fn stop(mut self) -> Outcome {
+        self.registers.shutdown().await;
         // Waiting closes their standard input.
         let status = self.child.wait().await?;
         self.reader.await??;
