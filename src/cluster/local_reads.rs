@@ -17,6 +17,9 @@ use tokio::time::Instant;
 
 use crate::{ChangeQueue, Consensus, StreamWait};
 
+/// The most elements that a direct read touches, which take about 20 µs.
+const DIRECT_EFFORT_MAX: usize = 512;
+
 impl Consensus {
     /// Answers read-only requests from one instant of this node's state.
     ///
@@ -35,6 +38,17 @@ impl Consensus {
     #[must_use]
     pub fn look(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
         self.shared.replica.state.read(at, requests, seen)
+    }
+
+    /// Answers reads linearizably and without any wait, if they are small and this node has a lease.
+    /// Otherwise returns `None`, as it does for an overdue key.
+    #[must_use]
+    pub fn try_read(&self, requests: &[Request]) -> Option<Vec<Reply>> {
+        let at = self.shared.requests.try_confirm()?;
+        let mut seen = Seen::default();
+        let state = &self.shared.replica.state;
+        let answers = state.try_read(at, requests, DIRECT_EFFORT_MAX, &mut seen)?;
+        (!seen.is_overdue).then(|| answers.into_iter().map(Answer::reply).collect())
     }
 
     pub fn key_stats(&self) -> KeyStats {

@@ -29,6 +29,8 @@ class Handle {
   #isMarked = false;
   /** The number of the last command that later messages wait for, if it is a write. */
   #lastCommand = -1;
+  /** The numbers of the commands that a direct read must not overtake. @type {Set<number>} */
+  #unanswered = new Set();
   /** How many writes of the driver are under way. */
   #driverWrites = 0;
   /** How many changes of subscriptions are under way. */
@@ -122,13 +124,18 @@ class Handle {
 
   /** Does a command; arrays among its words are spread. */
   command(words, manner = PATIENT) {
-    return this.shared.askWithinLimit((call) => {
+    const { shared } = this;
+    return shared.askWithinLimit((call) => {
       if (this.isStrict) checkCommand(words);
-      // A blocking pop can end before earlier writes.
-      if (!(manner & BACKGROUND) && words[0] !== "BRPOP") this.#lastCommand = call;
+      const all = spread(words, this.namespace);
+      const mayRead = this.#unanswered.size === 0 && shared.directReads > 0 && !shared.left;
+      const result = this.lane.command(call, all, this.isInternal ? manner | INTERNAL : manner, mayRead);
+      if (Array.isArray(result)) return shared.answerDirectly(call, result[0]);
+      // A blocking pop can end before earlier writes, or wait forever.
+      if (words[0] !== "BRPOP") this.#noteCommand(call, manner);
       // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.
-      if (this.lane.command(call, spread(words, this.namespace), this.isInternal ? manner | INTERNAL : manner) === true) Promise.resolve().then(() => this.lane.endTurn());
-    });
+      if (result === true) Promise.resolve().then(() => this.lane.endTurn());
+    }, this.#unanswered);
   }
 
   /** Does several commands in one step; gives what each came to. */
@@ -136,9 +143,15 @@ class Handle {
     return this.shared.askWithinLimit((call) => {
       if (!Array.isArray(commands)) throw new TypeError("a transaction must be an array of commands");
       if (this.isStrict) commands.forEach(checkCommand);
-      if (!(manner & BACKGROUND)) this.#lastCommand = call;
       this.lane.transaction(call, commands.map((words) => spread(words, this.namespace)), this.isInternal ? manner | INTERNAL : manner);
-    });
+      this.#noteCommand(call, manner);
+    }, this.#unanswered);
+  }
+
+  /** Makes later reads and messages wait for a queued command. @param {number} call @param {number} manner */
+  #noteCommand(call, manner) {
+    this.#unanswered.add(call);
+    if (!(manner & BACKGROUND)) this.#lastCommand = call;
   }
 
   /** Returns a promise that resolves when a message would leave, unless no command can hold one up. */

@@ -34,6 +34,11 @@ const LATE_ANSWER_MS = 1_000;
  * the event loop, so one long turn could make any number of calls, each of which holds its promises.
  */
 const UNANSWERED_MAX = 131_072;
+/**
+ * After this many direct reads, the next one takes the queue. A direct read ends no turn of the event loop, so a loop that polls a key
+ * would otherwise keep all timers and sockets waiting.
+ */
+const DIRECT_READS_MAX = 128;
 /** How often an idle node looks for a change of the variables that choose a fleet. They mostly change during the start. */
 const [VARIABLES_INTERVAL_MS, EARLY_LOOKS, LATER_INTERVAL_MS] = [1_000, 10, 10_000];
 
@@ -85,6 +90,8 @@ class Shared {
     this.key = key;
     this.options = options;
     this.calls = new Map();
+    /** How many more reads may be answered at once, until the addon next wakes the event loop. */
+    this.directReads = DIRECT_READS_MAX;
     this.admission = new Admission();
     this.servers = new ServerReport(this);
     this.handles = new Handles();
@@ -297,7 +304,7 @@ class Shared {
   }
 
   /** Makes a promise of what `begin` asks the addon under the number that it is given. */
-  ask(begin) {
+  ask(begin, unanswered) {
     if (this.isGone) return Promise.reject(stopped());
     // Reading `process.env` is slow, so a burst of calls does it once.
     const misplaced = this.calls.size === 0 && this.followVariables();
@@ -306,7 +313,7 @@ class Shared {
     if (!this.left && !this.drain) this.servers.noteCall();
     return new Promise((resolve, reject) => {
       const number = this.next();
-      this.calls.set(number, { resolve, reject });
+      this.calls.set(number, { resolve, reject, unanswered });
       if (this.calls.size === 1 || this.left) this.updateHold();
       try {
         begin(number);
@@ -321,10 +328,11 @@ class Shared {
    * As `ask`, for a call of which a program may make any number. Those beyond the limit share one promise.
    *
    * @param {(number: number) => void} begin
+   * @param {Set<number>} [unanswered] a set from which the answer removes the call's number
    * @returns {Promise<any>}
    */
-  askWithinLimit(begin) {
-    if (this.calls.size < UNANSWERED_MAX) return this.ask(begin);
+  askWithinLimit(begin, unanswered) {
+    if (this.calls.size < UNANSWERED_MAX) return this.ask(begin, unanswered);
     if (!this.tooMany) {
       const text = `TRYAGAIN ${UNANSWERED_MAX} calls have no answer yet; it had no effect; await earlier calls first`;
       this.tooMany = Promise.reject(new QuorateError("TRYAGAIN", text));
@@ -356,13 +364,21 @@ class Shared {
   take(number) {
     const call = this.calls.get(number);
     this.calls.delete(number);
+    call?.unanswered?.delete(number);
     if (this.calls.size === 0) this.updateHold();
     return call;
+  }
+
+  /** Ends a call that the addon has answered on this thread. @param {number} number @param {unknown} value */
+  answerDirectly(number, value) {
+    this.directReads--;
+    this.take(number).resolve(value);
   }
 
   /** Takes what waits in the addon and gives it to whom it is for. */
   pump() {
     const items = this.native.take();
+    this.directReads = DIRECT_READS_MAX;
     for (let at = 0; at < items.length; at += 3) {
       const [kind, number, value] = [items[at], items[at + 1], items[at + 2]];
       if ((kind === ANSWER || kind === FAILURE) && number === this.drain?.number) this.drain.end();

@@ -269,7 +269,7 @@ impl Call {
 
 impl Class {
     /// Returns `None` if the class depends on the arguments, as for blocking commands and scripts.
-    fn by_name(spec: &table::Spec) -> Option<Self> {
+    pub(crate) fn by_name(spec: &table::Spec) -> Option<Self> {
         if spec.has("blocking") {
             None
         } else if spec.has("write") {

@@ -1,8 +1,8 @@
 //! The native classes that JavaScript holds: a node and its call queues.
 //!
 //! Their methods return at once. The result comes through the node's channel to JavaScript
-//! (`port.rs`), under a number that the caller chooses. Invariant: nothing here blocks a JavaScript
-//! thread.
+//! (`port.rs`), under a number that the caller chooses, except that of a direct read. Invariant:
+//! nothing here blocks a JavaScript thread.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +18,7 @@ use quorate::Node;
 use quorate::presence::driver::{ClusterDriver, Conditions, Row};
 use quorate::pubsub::{Kind, Policy, Subscriber};
 use quorate_data::command::entry::DATABASES;
+use quorate_data::command::{Operation, Request, table};
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, OnceCell, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
@@ -490,6 +491,20 @@ impl NativeCallQueue {
         Some(ClusterDriver::new(node.clone()).in_database(self.database, &self.key_prefix))
     }
 
+    /// Answers a read on JavaScript's thread, if that needs no wait. An error takes the queue.
+    fn try_read(&self, words: &[Bytes], flags: CallFlags) -> Option<Value> {
+        let is_read = table::resolve(words).ok().and_then(Class::by_name) == Some(Class::Read);
+        if !is_read || !self.port.liveness.try_admit() {
+            return None;
+        }
+        let Stage::Ready(node) = &*self.stage.borrow() else { return None };
+        let command = Limits::of(&node.settings()).parse(words).ok()?;
+        let request = Request::One(Operation::new(self.database, command));
+        let reply = node.try_read(&[request])?.pop()?;
+        Some(Value::from_reply(reply, flags.as_buffers()))
+            .filter(|it| !matches!(it, Value::Error(_)))
+    }
+
     fn limits(&self) -> Limits {
         match &*self.stage.borrow() {
             Stage::Ready(node) => Limits::of(&node.settings()),
@@ -528,15 +543,30 @@ impl std::fmt::Debug for NativeCallQueue {
 impl NativeCallQueue {
     /// Enqueues a command. Returns `true` for the first write of an event-loop turn, which waits
     /// for `end_turn`.
+    ///
+    /// With `may_read`, a small read may be answered at once instead. The result is then an array
+    /// with the reply. The caller must have the answers to all its earlier commands.
     #[napi]
-    pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> Result<bool> {
+    pub fn command<'env>(
+        &self,
+        env: &'env Env,
+        call: u32,
+        words: Vec<Word>,
+        manner: u32,
+        may_read: Option<bool>,
+    ) -> Result<Either<bool, Array<'env>>> {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
+        if may_read == Some(true)
+            && let Some(reply) = self.try_read(&words, self.flags(manner))
+        {
+            return value::array(env, vec![reply]).map(Either::B);
+        }
         let send = self.reserve(call, words.iter().map(Bytes::len).sum())?;
         let command = Call::command(words, self.limits(), self.flags(manner));
         let is_first = command.class() == Class::Write
             && self.writing.send_if_modified(|wait| wait.replace(call_queue::TURN_WAIT).is_none());
         send(command);
-        Ok(is_first)
+        Ok(Either::A(is_first))
     }
 
     /// Holds back the following calls until `end_turn`.

@@ -169,10 +169,15 @@ impl Liveness {
         }
     }
 
+    /// Records a new call. Returns `false` if it must wait for the end of a stall.
+    pub(crate) fn try_admit(&self) -> bool {
+        self.record_activity();
+        !*self.is_stalled.borrow()
+    }
+
     /// Records a new call, and waits until any stall has ended.
     pub(crate) async fn admit(&self) {
-        self.record_activity();
-        if *self.is_stalled.borrow() {
+        if !self.try_admit() {
             // Cannot fail, because `self` owns the sender.
             let _resumed =
                 self.is_stalled.subscribe().wait_for(|is_stalled| !is_stalled).await.is_ok();

@@ -1,6 +1,9 @@
 //! Executes read commands, on this node's copy of the data or at a replica if the node has none,
 //! and makes sure that they are as fresh as the caller has asked.
 //!
+//! A *direct* read is answered at once on the caller's thread. That is possible for a small read at a
+//! leader that has a lease, and has applied all that it has committed. Every interface tries it first.
+//!
 //! Expiry needs care. A key is *overdue* if its time to live has passed, but the Raft log has not
 //! removed it yet. Reading one waits for the log, because a pending entry may extend its life.
 //! Invariant: once a linearizable read has seen a key expired, no later read sees the key.
@@ -163,6 +166,24 @@ impl Node {
             Consistency::Linearizable => Freshness::Confirmed,
         };
         Box::pin(self.read_by(requests, freshness, self.consensus().deadline())).await
+    }
+
+    /// Answers small reads linearizably on the caller's thread, which need not belong to a runtime.
+    /// Returns `None`, without any effect, if they would have to wait for anything, as on every node
+    /// but the leader.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn try_read(&self, requests: &[Request]) -> Option<Vec<Reply>> {
+        if requests.iter().any(Request::is_write)
+            || access::reads_counts(requests)
+            || self.notify_flags().has_misses()
+        {
+            return None;
+        }
+        let _copy = self.consensus().hold_copy()?;
+        let replies = self.consensus().try_read(requests)?;
+        self.0.latencies.record(replies.len(), 0, Duration::ZERO);
+        Some(replies)
     }
 
     /// Executes reads here or at the gateway, and publishes their `keymiss` events.

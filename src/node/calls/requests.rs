@@ -227,6 +227,14 @@ impl Node {
         requests: Vec<Request>,
         deadline: Instant,
     ) -> Vec<Result<Reply, Error>> {
+        if (caller.is_none() || self.0.acl.has_users())
+            && let Some(replies) = self.try_read(&requests)
+        {
+            let replies = self.0.acl.withhold_if_outdated(caller, replies);
+            // A loop of direct reads would otherwise keep the runtime's other tasks from running.
+            tokio::task::coop::consume_budget().await;
+            return replies.into_iter().map(Ok).collect();
+        }
         let started = Instant::now();
         let execution = Execution { node: self, caller, deadline, replies: Vec::new() };
         // Boxed, or a caller's future would exceed the compiler's default recursion limit.

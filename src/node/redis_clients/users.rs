@@ -137,8 +137,7 @@ impl Acl {
 
     /// Waits until this node's copy of the users is current.
     pub(crate) async fn await_users(&self, deadline: Instant) -> Result<(), Error> {
-        let is_current = self.consensus.users().borrow().is_current;
-        if is_current {
+        if self.has_users() {
             return Ok(());
         }
         let mut users = self.subscribe();
@@ -147,6 +146,11 @@ impl Acl {
             Ok(true) => Ok(()),
             Ok(false) | Err(_) => Err(self.quorum.client_error(quorate_cluster::Error::TryAgain)),
         }
+    }
+
+    /// Returns `true` if [`Self::await_users`] would not wait.
+    pub(in crate::node) fn has_users(&self) -> bool {
+        self.consensus.users().borrow().is_current
     }
 
     /// Waits until this node has applied every acknowledged change to the users.

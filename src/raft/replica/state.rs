@@ -533,7 +533,30 @@ impl State {
     /// Answers reads from one instant, recording misses and overdue keys in `seen`. The answers can
     /// be completed without the lock.
     pub fn read(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
-        let keyspace = self.keyspace.read();
+        self.answer(&self.keyspace.read(), at, requests, seen)
+    }
+
+    /// Like [`Self::read`], but returns `None` if the state is being changed, or if the reads would
+    /// touch more than `effort_max` elements.
+    pub fn try_read(
+        &self,
+        at: Timestamp,
+        requests: &[Request],
+        effort_max: usize,
+        seen: &mut Seen,
+    ) -> Option<Vec<Answer>> {
+        let keyspace = self.keyspace.try_read()?;
+        let is_small = keyspace.effort_of(SessionId::default(), requests) <= effort_max;
+        is_small.then(|| self.answer(&keyspace, at, requests, seen))
+    }
+
+    fn answer(
+        &self,
+        keyspace: &Keyspace,
+        at: Timestamp,
+        requests: &[Request],
+        seen: &mut Seen,
+    ) -> Vec<Answer> {
         let first = self.next_rng_seed.fetch_add(requests.len() as u64, Ordering::Relaxed);
         let mut tally = KeyStats::default();
         let read = |(request, n)| {

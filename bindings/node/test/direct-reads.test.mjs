@@ -1,0 +1,64 @@
+// Reads that the addon answers on JavaScript's thread. `cluster-tests/run partitions` checks them under faults.
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { ClusterPresence, Node } from "quorate";
+import { until } from "./cluster.mjs";
+
+let node;
+before(async () => {
+  node = await Node.start({ alone: true });
+});
+after(() => node.leave());
+
+/** Resolves to whether a call is answered before the event loop has turned. */
+async function isDirect(call) {
+  let isAnswered = false;
+  const answered = call().finally(() => (isAnswered = true));
+  for (let step = 0; step < 20; step++) await undefined;
+  const result = isAnswered;
+  await answered;
+  return result;
+}
+
+const untilDirect = (call) => until("a direct read", () => isDirect(call));
+
+test("a small read needs no turn of the event loop, and a large one takes the queue", async () => {
+  await node.rpush("list", ...Array.from({ length: 5_000 }, (_, at) => String(at)));
+  await untilDirect(async () => assert.deepEqual(await node.lrange("list", 1, 2), ["1", "2"]));
+  assert.equal(await isDirect(async () => assert.equal((await node.lrange("list")).length, 5_000)), false);
+  await assert.rejects(node.get("list"), { code: "WRONGTYPE" });
+});
+
+test("a direct read has the database and the key prefix of its presence", async (t) => {
+  const presence = new ClusterPresence({ alone: true, db: 3, keyPrefix: "game:" });
+  t.after(() => presence.shutdown());
+  await presence.hset("hash", "field", "välue");
+  await untilDirect(async () => assert.equal(await presence.hget("hash", "field"), "välue"));
+});
+
+test("reads see the earlier writes of their node, and are answered after them", async () => {
+  let seed = 1;
+  const draw = (count) => (seed = (seed * 48271) % 2147483647) % count;
+  const [calls, ended] = [[], []];
+  let value = 0;
+  await node.set("count", "0");
+  for (let at = 0; at < 3_000; at++) {
+    const kind = draw(8);
+    if (kind === 0) calls.push(node.command("INCR", "count").then(() => ended.push(at)));
+    if (kind === 1) calls.push(node.transaction([["INCR", "count"]]));
+    const expected = (value += Number(kind < 2));
+    const read = node.command("GET", "count").then((found) => assert.equal(Number(found), expected));
+    calls.push(read.then(() => assert.ok(kind !== 0 || ended.includes(at), "the read has overtaken its write")));
+    if (draw(3) === 0) await Promise.all(calls.splice(0));
+  }
+  await Promise.all(calls);
+});
+
+test("a loop that polls a key lets timers run, and sees the key expire", async () => {
+  await untilDirect(() => node.get("flag"));
+  setTimeout(() => node.set("flag", "1"));
+  while ((await node.get("flag")) === null);
+  await node.command("PEXPIRE", "flag", 50);
+  while ((await node.get("flag")) !== null);
+  assert.equal(await node.exists("flag"), false);
+});
