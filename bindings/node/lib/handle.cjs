@@ -29,7 +29,7 @@ class Handle {
   #isMarked = false;
   /** The number of the last command that later messages wait for, if it is a write. */
   #lastCommand = -1;
-  /** The numbers of the commands that a direct read must not overtake. @type {Set<number>} */
+  /** The numbers of the commands and messages that a direct read must not overtake. @type {Set<number>} */
   #unanswered = new Set();
   /** How many writes of the driver are under way. */
   #driverWrites = 0;
@@ -128,7 +128,8 @@ class Handle {
     return shared.askWithinLimit((call) => {
       if (this.isStrict) checkCommand(words);
       const all = spread(words, this.namespace);
-      const mayRead = this.#unanswered.size === 0 && shared.directReads > 0 && !shared.left;
+      const isFirst = this.#unanswered.size === 0 && this.#subscriptionCalls === 0;
+      const mayRead = isFirst && shared.directReads > 0 && !shared.left;
       const result = this.lane.command(call, all, this.isInternal ? manner | INTERNAL : manner, mayRead);
       if (Array.isArray(result)) return shared.answerDirectly(call, result[0]);
       // A blocking pop can end before earlier writes, or wait forever.
@@ -165,7 +166,8 @@ class Handle {
     return this.shared.askWithinLimit((call) => {
       if (this.isStrict) checkMessage(channel, payload);
       this.lane.publish(call, word(channel), word(payload), isCounted, isExact);
-    });
+      this.#unanswered.add(call);
+    }, this.#unanswered);
   }
 
   /** Publishes a message of Colyseus or its game after the earlier ones, and if need be after the earlier changes of listings. */

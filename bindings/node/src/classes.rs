@@ -5,6 +5,7 @@
 //! nothing here blocks a JavaScript thread.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -39,6 +40,8 @@ use crate::watchdog;
 
 /// Time that DNS gets even if the node leaves at once, so that a short script completes its calls.
 const DNS_GRACE: Duration = Duration::from_secs(1);
+/// A read with more words is not even parsed on JavaScript's thread.
+const DIRECT_WORDS_MAX: usize = 128;
 
 pub(crate) type Word = Either<String, Buffer>;
 
@@ -494,7 +497,7 @@ impl NativeCallQueue {
     /// Answers a read on JavaScript's thread, if that needs no wait. An error takes the queue.
     fn try_read(&self, words: &[Bytes], flags: CallFlags) -> Option<Value> {
         let is_read = table::resolve(words).ok().and_then(Class::by_name) == Some(Class::Read);
-        if !is_read || !self.port.liveness.try_admit() {
+        if !is_read || words.len() > DIRECT_WORDS_MAX || !self.port.liveness.try_admit() {
             return None;
         }
         let Stage::Ready(node) = &*self.stage.borrow() else { return None };
@@ -556,8 +559,10 @@ impl NativeCallQueue {
         may_read: Option<bool>,
     ) -> Result<Either<bool, Array<'env>>> {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
+        // A panic on this thread would abort the game. A read changes nothing, so the queue can try it.
+        let read = AssertUnwindSafe(|| self.try_read(&words, self.flags(manner)));
         if may_read == Some(true)
-            && let Some(reply) = self.try_read(&words, self.flags(manner))
+            && let Ok(Some(reply)) = catch_unwind(read)
         {
             return value::array(env, vec![reply]).map(Either::B);
         }

@@ -54,6 +54,17 @@ test("reads see the earlier writes of their node, and are answered after them", 
   await Promise.all(calls);
 });
 
+test("a read does not overtake a subscription or a message", async (t) => {
+  const presence = new ClusterPresence({ alone: true });
+  t.after(() => presence.shutdown());
+  for (const call of [() => presence.subscribe("news", () => {}), () => presence.publish("news", 1)]) {
+    await untilDirect(() => presence.get("key"));
+    const earlier = call();
+    assert.equal(await isDirect(() => presence.get("key")), false);
+    await earlier;
+  }
+});
+
 test("a loop that polls a key lets timers run, and sees the key expire", async () => {
   await untilDirect(() => node.get("flag"));
   setTimeout(() => node.set("flag", "1"));

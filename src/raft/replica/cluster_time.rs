@@ -176,6 +176,12 @@ impl ClusterTime {
         }
     }
 
+    /// Returns `true` if a stamp needs neither the keyspace nor a correction of Unix time first.
+    pub(crate) fn is_settled(&self) -> bool {
+        let has_estimate = self.inner.lock().estimate.is_some();
+        has_estimate && self.drift() == Drift::None
+    }
+
     pub(crate) fn wall_offset(&self) -> Option<UnixOffset> {
         let reading = self.clock.read();
         self.inner.lock().wall_offset(reading)

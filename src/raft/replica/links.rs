@@ -116,7 +116,10 @@ impl Links {
     /// Records the commit index of an outgoing request. Reads must wait for it, because the
     /// follower may reply to its clients before this node has applied that far.
     pub(super) fn record_sent_commit(&self, request: &AppendEntriesRequest<Types>) {
-        if let Some(committed) = &request.leader_commit {
+        // A task of a stopped engine must not record its commit index in a later formation.
+        if let Some(committed) = &request.leader_commit
+            && self.log.vote().is_some_and(|vote| vote.leader_id == request.vote.leader_id)
+        {
             self.committed.fetch_max(committed.index(), Ordering::SeqCst);
         }
     }

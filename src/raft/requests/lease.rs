@@ -15,7 +15,6 @@ use quorate_base::time::Timestamp;
 use tokio::time::timeout;
 
 use super::shared::Requests;
-use crate::replica::cluster_time::Drift;
 use crate::replica::lease::GrantedLease;
 use crate::replica::raft::Types;
 use crate::replica::restart::PROMISE_MAX;
@@ -77,7 +76,7 @@ impl Requests {
 
     /// Like [`Self::confirm_by_lease`], but returns `None` where that would wait.
     pub fn try_confirm(&self) -> Option<Timestamp> {
-        self.valid_lease().filter(|_| self.replica.state.time.drift() == Drift::None)?;
+        self.valid_lease().filter(|_| self.replica.state.time.is_settled())?;
         let (at, index) = self.read_point()?;
         (self.replica.state.applied_index() >= index).then_some(at)
     }
