@@ -39,7 +39,29 @@ const DIGEST = `
   end
   return redis.sha1hex(cjson.encode(all))`;
 
+/** Writes the profiles of some players, or with a third argument counts those that are right. */
+const PROFILES = `
+  local right = 0
+  for n = tonumber(ARGV[1]), tonumber(ARGV[2]) do
+    local key, words = 'player:' .. n, {}
+    for at = 1, 10 do words[2 * at - 1], words[2 * at] = 'field' .. at, tostring(n + at) end
+    if not ARGV[3] then redis.call('HSET', key, unpack(words))
+    elseif table.concat(redis.call('HGETALL', key), ' ') == table.concat(words, ' ') then right = right + 1 end
+  end
+  return right`;
+
 const STEP = 500;
+
+async function visitProfiles(client, count, ...words) {
+  let right = 0;
+  for (let first = 1; first <= count; first += STEP) right += await client.eval(PROFILES, 0, first, Math.min(count, first + STEP - 1), ...words);
+  return right;
+}
+
+/** Writes `count` hashes of ten fields. */
+export const fillProfiles = (client, count) => visitProfiles(client, count);
+
+export const checkProfiles = async (client, count) => assert.equal(await visitProfiles(client, count, "check"), count);
 
 /** Writes `count` small keys, and a large one of each type. */
 export async function fill(client, count) {

@@ -1,10 +1,11 @@
-// A deployment at work: each member has a Colyseus process, a Socket.IO server, and plain clients that write and publish.
+// A deployment at work: each member has a Colyseus process, a Socket.IO server, a BullMQ worker, and plain clients.
 // Owns: the load, and the count of what was acknowledged. Invariant: no failed command is tried again; each one is reported.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { createAdapter } from "@socket.io/redis-adapter";
+import { Queue, Worker } from "bullmq";
 import { Server } from "socket.io";
 import { io } from "socket.io-client";
 import { until } from "../../rig/steps.mjs";
@@ -17,6 +18,8 @@ export class Fleet {
   /** How often each counter was raised. */
   counts = { plain: 0, multi: 0, watched: 0, script: 0, stream: 0 };
   jobs = { pushed: 0, popped: [] };
+  /** How many jobs were added to BullMQ's queue, and the numbers of those that have run. */
+  mails = { added: 0, sent: [] };
   messages = 0;
   calls = 0;
   /** The longest time that a write took, in milliseconds. */
@@ -52,6 +55,8 @@ export class Fleet {
 
   /** Stops all members, and sees that the server at `port` has each acknowledged write once. */
   async settle(port) {
+    for (const member of this.members) member.isAdding = false;
+    await until(() => this.errors.length || this.mails.sent.length >= this.mails.added);
     while (this.members.length) await this.members.shift().stop();
     assert.deepEqual(this.errors, []);
     const client = connect(port, { db: 3 });
@@ -60,8 +65,9 @@ export class Fleet {
     assert.equal((await client.xpending("stream", "group"))[0], this.counts.stream);
     const jobs = [...this.jobs.popped, ...(await client.lrange("jobs", 0, -1))];
     assert.deepEqual([jobs.length, new Set(jobs).size], [this.jobs.pushed, this.jobs.pushed]);
+    assert.deepEqual([this.mails.sent.length, new Set(this.mails.sent).size], [this.mails.added, this.mails.added]);
     const writes = Object.values(this.counts).reduce((sum, count) => sum + count);
-    return `${writes} writes, ${jobs.length} jobs, ${this.messages} messages heard, ${this.calls} room calls`;
+    return `${writes} writes, ${jobs.length} jobs in a list, ${this.mails.added} in BullMQ, ${this.messages} messages heard, ${this.calls} room calls`;
   }
 }
 
@@ -69,6 +75,7 @@ class Member {
   clients = [];
   loops = [];
   sent = 0;
+  isAdding = true;
   /** The number of the last message, by way and sender. */
   heard = new Map();
 
@@ -76,8 +83,8 @@ class Member {
     Object.assign(this, { fleet, port, name });
   }
 
-  connect() {
-    this.clients.push(connect(this.port, { db: 3 }));
+  connect(options) {
+    this.clients.push(connect(this.port, { db: 3, ...options }));
     return this.clients.at(-1);
   }
 
@@ -106,7 +113,20 @@ class Member {
     this.roomId = this.room.roomId;
     await this.talk();
     await this.write();
+    this.work();
     return this;
+  }
+
+  work() {
+    const { errors, mails } = this.fleet;
+    const options = { connection: this.connect({ maxRetriesPerRequest: null }) };
+    this.queue = new Queue("mail", options);
+    this.worker = new Worker("mail", async ({ data }) => void mails.sent.push(data.number), options);
+    for (const part of [this.queue, this.worker]) part.on("error", (error) => errors.push(`member ${this.name}: ${error.message}`));
+    this.repeat(async () => {
+      if (this.isAdding) await this.queue.add("mail", { number: mails.added++ }, { removeOnComplete: 100 });
+      await pause(20);
+    });
   }
 
   async talk() {
@@ -162,6 +182,8 @@ class Member {
     this.isStopping = true;
     await this.connect().rpush(`stop ${this.name}`, "");
     await Promise.all(this.loops);
+    await this.worker.close();
+    await this.queue.close();
     await this.room.leave();
     this.player.close();
     await Promise.all([this.game.stop(), this.sockets.close()]);

@@ -1,13 +1,14 @@
-// The steps of docs/redis/migration.md under load, there and back: `node move.mjs KEYS`.
+// The steps of docs/redis/migration.md under load, there and back: `node move.mjs KEYS HASHES`.
 // Owns: their order and their figures. Invariant: after each step the fleet is one pool, and no command has failed.
 import assert from "node:assert/strict";
-import { digests, fill } from "./data.mjs";
+import { readFileSync } from "node:fs";
+import { checkProfiles, digests, fill, fillProfiles } from "./data.mjs";
 import { Fleet } from "./fleet.mjs";
 import { finish, step } from "../../rig/steps.mjs";
 import { node, redis } from "./servers.mjs";
 
-const keys = Number(process.argv[2]);
-const PATIENCE = 120_000 + keys / 4;
+const [keys, hashes] = process.argv.slice(2).map(Number);
+const PATIENCE = 120_000 + (keys + hashes) / 4;
 const [old, fleet] = [await redis(), new Fleet()];
 let bridge, others, expected;
 
@@ -24,10 +25,23 @@ const guide = (name, work) =>
 const moveTo = async (...servers) => {
   for (const server of servers) await fleet.replace(server.port);
 };
-const hasAll = async (server) => assert.deepEqual(await digests(server.client, keys), expected);
+const hasAll = async (server) => {
+  assert.deepEqual(await digests(server.client, keys), expected);
+  await checkProfiles(server.client, hashes);
+};
 
-await step(`a fleet runs on a Redis with ${keys} keys`, async () => {
+/** Compares the most memory that a node has had with the manual's budget. */
+async function isWithinBudget({ client, pid }) {
+  const state = Number(/used_memory:(\d+)/.exec(await client.info("memory"))[1]) / 2 ** 20;
+  const peak = Number(/VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))[1]) / 1024;
+  const figures = `${peak.toFixed(0)} MiB for a state of ${state.toFixed(0)} MiB`;
+  assert.ok(peak <= 4 * state + 64, figures);
+  return figures;
+}
+
+await step(`a fleet runs on a Redis with ${keys + hashes} keys`, async () => {
   await fill(old.client, keys);
+  await fillProfiles(old.client, hashes);
   expected = await digests(old.client, keys);
   await fleet.add(old.port);
   await fleet.add(old.port);
@@ -53,6 +67,7 @@ await guide("copy to an empty Redis", async () => {
 await guide("move the processes back to the bridge", () => moveTo(bridge, bridge));
 await guide("demote", () => bridge.follow("--demote"));
 await guide("move the processes to Redis", () => moveTo(old, old));
+if (hashes > 0) await step("the nodes have kept their budget", async () => (await Promise.all([bridge, ...others].map(isWithinBudget))).join("; "));
 await guide("stop the nodes", () => Promise.all([bridge, ...others].map((one) => one.terminate())));
 await step("Redis has each acknowledged write once", () => fleet.settle(old.port), PATIENCE);
 await step("Redis has every key", () => hasAll(old), PATIENCE);
