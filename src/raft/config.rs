@@ -142,9 +142,9 @@ pub struct Config {
     /// Maximum number of AppendEntries in flight to one follower. Default 8. Unbounded pipelining
     /// halved the measured throughput.
     pub appends_in_flight_max: usize,
-    /// The memory for the log. Default 64MiB. A snapshot is taken at a third of this size, and a
-    /// quarter is kept for lagging followers. With a data folder, the log may first grow as large
-    /// as the state, up to four times this size. A lower value takes more snapshots.
+    /// The memory for the log. Default 64MiB. Up to a quarter of it is kept for lagging followers,
+    /// and less if the state is smaller than that. With a data folder, the log may first grow as
+    /// large as the state, up to four times this size. A lower value takes more snapshots.
     pub snapshot_log_bytes: ByteSize,
     /// How long a snapshot transfer may make no progress before it fails. Default 10s.
     #[serde(with = "duration_text")]

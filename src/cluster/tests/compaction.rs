@@ -33,6 +33,18 @@ async fn the_log_stays_bounded_and_a_late_comer_gets_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_small_state_keeps_a_short_log() {
+    let network = MemoryNetwork::new(1);
+    let node = node_with(&network, 1, config_with(|_| {})).await;
+    node.consensus.form_alone().await.unwrap();
+    let value = "x".repeat(200_000);
+    for _ in 0..60 {
+        write(&node, "field", &value).await.unwrap();
+    }
+    until("a log of at most 6 MiB", || node.consensus.status().log.1 <= 6 << 20).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_log_stays_bounded_when_it_grows_fast_between_checks() {
     const LIMIT: usize = 64 * 1024;
     let snapshot_log_bytes = bytesize::ByteSize(LIMIT as u64);

@@ -15,6 +15,8 @@ use crate::replica::shared::Replica;
 
 /// Lower bound of [`retained_max`]. This much can be in flight to a healthy node.
 const RETAINED_BYTES_MIN: usize = 8 << 20;
+/// The [`tail_size`] of a small state, unless the limit is lower.
+const TAIL_BYTES_MIN: usize = 4 << 20;
 /// The most by which a large state lets a durable log exceed its limit before a snapshot.
 const DURABLE_FACTOR_MAX: usize = 4;
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
@@ -27,8 +29,17 @@ pub(crate) struct Compaction {
 /// Returns the size of the log at which a snapshot is due. One in memory is cheap. One on disk
 /// writes the whole state, so the log may first grow as large as that.
 fn snapshot_threshold(replica: &Replica, limit: usize) -> usize {
-    let state = if replica.log.is_durable() { state_size(replica) } else { 0 };
-    state.clamp(limit / 3, limit.saturating_mul(DURABLE_FACTOR_MAX))
+    if replica.log.is_durable() {
+        state_size(replica).clamp(limit / 3, limit.saturating_mul(DURABLE_FACTOR_MAX))
+    } else {
+        tail_size(replica, limit).saturating_mul(4) / 3
+    }
+}
+
+/// Returns how much of the log every node keeps, in case it becomes the leader of a follower that
+/// lags. More than the size of the state would take longer to send than a snapshot.
+fn tail_size(replica: &Replica, limit: usize) -> usize {
+    state_size(replica).max(TAIL_BYTES_MIN).min(limit / 4)
 }
 
 /// Returns how large the log may grow to keep entries for a connected node. Scales with the state:
@@ -42,7 +53,7 @@ fn state_size(replica: &Replica) -> usize {
 }
 
 impl Compaction {
-    /// Snapshots and purges a large log, keeping a quarter of the limit for lagging followers.
+    /// Snapshots and purges a large log, except for its [`tail_size`].
     pub(crate) async fn trim_log(&mut self, shared: &Observers) {
         let replica = &*shared.replica;
         replica.state.feeds.trim_excerpts(replica.log.purged().map_or(0, |id| id.index()));
@@ -53,7 +64,7 @@ impl Compaction {
         if size <= threshold {
             return;
         }
-        let Some(mut purge_to) = replica.log.index_before_last(limit / 4) else {
+        let Some(mut purge_to) = replica.log.index_before_last(tail_size(replica, limit)) else {
             return;
         };
         let members = shared.match_indexes();
