@@ -79,6 +79,7 @@ pub use quorate_raft::replica::history::{History, Origin};
 pub use quorate_raft::replica::known_users::KnownUsers;
 use quorate_raft::replica::lease::Lease;
 use quorate_raft::replica::links::Links;
+pub use quorate_raft::replica::long_entry::LONG_EFFORT;
 pub use quorate_raft::replica::peers::{NodeTraits, with_hysteresis};
 pub use quorate_raft::replica::record::{ALL_LOST, Completeness, Kind, Position, Record, newest};
 pub use quorate_raft::replica::recorder::Recorder;

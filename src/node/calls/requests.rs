@@ -10,6 +10,7 @@
 
 use std::iter::repeat_n;
 use std::pin::pin;
+use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use quorate_base::ids::WaitId;
 use quorate_base::{codec, task};
-use quorate_cluster::{Client, Consensus, Receipt, Sequence};
+use quorate_cluster::{Client, Consensus, LONG_EFFORT, Receipt, Sequence};
 use quorate_data::command::users::{self, Caller};
 use quorate_data::command::{Command, ListCommand, Operation, Reply, Request};
 use quorate_data::keyspace::{Keyspace, Size};
@@ -70,8 +71,8 @@ impl Node {
     ///
     /// Reads are linearizable and see earlier writes. Use [`Node::wait`] for [blocking
     /// commands](Command::is_blocking). Leading reads share one read index; the requests from the
-    /// first write to the last share log entries of up to 1 MiB. On one machine with a store, a
-    /// permanent write waits for its upload.
+    /// first write to the last share log entries, each of up to 1 MiB and a few thousand elements.
+    /// On one machine with a store, a permanent write waits for its upload.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -126,7 +127,7 @@ impl Node {
     ) -> Option<StartedWrites> {
         let count = requests.len();
         if count_before_pubsub(self.consensus(), &requests, false) < count
-            || batch_len(&requests) < count
+            || batch_len(self.consensus(), &requests) < count
             || access::reads_counts(&requests)
             || self.0.is_trial && requests.iter().any(trial::takes_lock)
             || !access::written_rooms(&requests).is_empty()
@@ -646,17 +647,22 @@ async fn relay_backup(
     })
 }
 
-/// Returns how many leading requests fit into [`BATCH_BYTES_MAX`]; at least one.
-fn batch_len(requests: &[Request]) -> usize {
+/// Returns how many leading requests fit into [`BATCH_BYTES_MAX`] and make no long entry together;
+/// at least one.
+fn batch_len(consensus: &Consensus, requests: &[Request]) -> usize {
     if requests.len() == 1 {
         return 1;
     }
-    let mut bytes = 0usize;
-    let fits = |request: &&Request| {
-        bytes = bytes.saturating_add(codec::size_of(*request));
-        bytes <= BATCH_BYTES_MAX
-    };
-    requests.iter().take_while(fits).count().max(1)
+    let session = consensus.session().unwrap_or_default();
+    let (mut bytes, mut effort) = (0_usize, 0_usize);
+    consensus.with_state(|keyspace| {
+        let fits = |request: &&Request| {
+            bytes = bytes.saturating_add(codec::size_of(*request));
+            effort = effort.saturating_add(keyspace.effort_of(session, slice::from_ref(request)));
+            bytes <= BATCH_BYTES_MAX && effort < LONG_EFFORT
+        };
+        requests.iter().take_while(fits).count().max(1)
+    })
 }
 
 const fn is_pop(operation: &Operation) -> bool {

@@ -109,7 +109,7 @@ impl PubSubExchange {
         &mut self,
         consensus: &Consensus,
         requests: &mut Vec<Request>,
-        batch_len: fn(&[Request]) -> usize,
+        batch_len: fn(&Consensus, &[Request]) -> usize,
     ) -> Vec<Request> {
         let plain_len = if self.runs > 0 {
             0
@@ -117,7 +117,7 @@ impl PubSubExchange {
             count_before_pubsub(consensus, requests, self.is_stored_code_plain)
         };
         if plain_len > 0 {
-            return requests.split_off(batch_len(&requests[..plain_len]));
+            return requests.split_off(batch_len(consensus, &requests[..plain_len]));
         }
         let rest = requests.split_off(1);
         let marker = |marker: SubscribersCommand| Request::One(Operation::new(0, marker.into()));

@@ -5,7 +5,8 @@
 //! `SPOP key 500000`. Each node therefore estimates an entry's work before it applies it
 //! (`src/data/keyspace/cost/effort.rs`). An entry of `LONG_EFFORT` elements or more is *long*.
 //! Another thread applies it to a fork of the state, which then replaces the state. The price is
-//! that the fork copies all sessions, waits and bindings.
+//! that the fork copies each chunk of keys that the entry changes. So requests that need not be
+//! atomic together, such as those of a pipeline, are split into entries that are not long.
 //!
 //! Heartbeats, sessions, messages and local reads continue meanwhile. Later writes and linearizable
 //! reads wait for the entry, as they would in Redis, for up to `request_timeout`.

@@ -21,7 +21,7 @@ use super::error::Error;
 use super::link::{IO_TIMEOUT, Link, Pipeline, RETRY_DELAY, timed_out};
 use super::shared::{Activity, Shared};
 use super::snapshot::{self, Framing};
-use super::steps::{BYTES_MAX, OPERATIONS_MAX, StepWriter};
+use super::steps::{BYTES_MAX, ELEMENTS_MAX, OPERATIONS_MAX, StepWriter};
 
 /// Interval between `REPLCONF ACK`s. After a snapshot, Redis waits for the first one.
 const ACK_INTERVAL: Duration = Duration::from_millis(100);
@@ -123,6 +123,7 @@ struct Batch {
     messages: Vec<Draft>,
     refusals: Vec<String>,
     bytes: usize,
+    words: usize,
 }
 
 /// The consumer of Redis' replication stream.
@@ -177,12 +178,14 @@ impl Stream<'_> {
 
     /// Batches a command of `length` stream bytes. Only oversized transactions span several steps.
     async fn push(&mut self, words: &[Bytes], length: usize) -> Result<(), Error> {
-        let is_full =
-            self.batch.operations.len() >= OPERATIONS_MAX || self.batch.bytes > BYTES_MAX / 4;
+        let is_full = self.batch.operations.len() >= OPERATIONS_MAX
+            || self.batch.bytes > BYTES_MAX / 4
+            || self.batch.words >= ELEMENTS_MAX;
         if (is_full && !self.is_in_multi) || self.batch.bytes.saturating_add(length) > BYTES_MAX {
             self.commit().await?;
         }
         self.batch.bytes = self.batch.bytes.saturating_add(length);
+        self.batch.words = self.batch.words.saturating_add(words.len());
         self.position.offset = self.position.offset.saturating_add(length as u64);
         let Some((name, arguments)) = words.split_first() else { return Ok(()) };
         match (name.to_ascii_lowercase().as_slice(), arguments) {

@@ -10,14 +10,14 @@ use bytes::{Buf, Bytes};
 use quorate_base::codec;
 use quorate_base::ordered::OrdSet;
 use quorate_base::task;
-use quorate_data::command::{KeyCommand, Operation};
+use quorate_data::command::{Command, KeyCommand, Operation};
 use quorate_data::keyspace::Snapshot;
 use quorate_data::rdb::{FileReader, LeftOut};
 use tokio::sync::{Mutex, mpsc};
 
 use super::error::Error;
 use super::link::{IO_TIMEOUT, Link, with_timeout};
-use super::steps::{BYTES_MAX, OPERATIONS_MAX, StepWriter};
+use super::steps::{BYTES_MAX, ELEMENTS_MAX, OPERATIONS_MAX, StepWriter};
 use super::{key_import, libraries};
 
 /// The operations of one step, or the reason for skipping some data.
@@ -112,13 +112,16 @@ fn decode(
     let send =
         |batch| to.blocking_send(batch).map_err(|_| io::Error::other("snapshot load aborted"));
     let mut pending = Vec::new();
-    let mut bytes = 0_usize;
+    let (mut bytes, mut elements) = (0_usize, 0_usize);
     let mut push = |operation: Operation| {
         let size = codec::size_of(&operation);
         bytes = bytes.saturating_add(size);
-        if pending.len() >= OPERATIONS_MAX || bytes > BYTES_MAX {
+        if pending.len() >= OPERATIONS_MAX || bytes > BYTES_MAX || elements >= ELEMENTS_MAX {
             send(Ok(std::mem::take(&mut pending)))?;
-            bytes = size;
+            (bytes, elements) = (size, 0);
+        }
+        if let Command::Key(KeyCommand::Restore { value, .. }) = &operation.command {
+            elements = elements.saturating_add(value.len());
         }
         pending.push(operation);
         io::Result::Ok(())

@@ -16,6 +16,8 @@ use crate::node::{self, Node};
 /// Limits on the operations and bytes of one step. A single operation may be larger.
 pub(super) const OPERATIONS_MAX: usize = 1024;
 pub(super) const BYTES_MAX: usize = 512 * 1024;
+/// A step ends after about this many elements, so that it is no long entry.
+pub(super) const ELEMENTS_MAX: usize = quorate_cluster::LONG_EFFORT / 2;
 /// Maximum number of rejections logged per full resync.
 const LOGGED_MAX: u64 = 100;
 
