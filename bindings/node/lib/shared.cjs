@@ -34,11 +34,6 @@ const LATE_ANSWER_MS = 1_000;
  * the event loop, so one long turn could make any number of calls, each of which holds its promises.
  */
 const UNANSWERED_MAX = 131_072;
-/**
- * After this many direct reads, the next one takes the queue. A direct read ends no turn of the event loop, so a loop that polls a key
- * would otherwise keep all timers and sockets waiting.
- */
-const DIRECT_READS_MAX = 128;
 /** How often an idle node looks for a change of the variables that choose a fleet. They mostly change during the start. */
 const [VARIABLES_INTERVAL_MS, EARLY_LOOKS, LATER_INTERVAL_MS] = [1_000, 10, 10_000];
 
@@ -90,8 +85,6 @@ class Shared {
     this.key = key;
     this.options = options;
     this.calls = new Map();
-    /** How many more reads may be answered at once, until the addon next wakes the event loop. */
-    this.directReads = DIRECT_READS_MAX;
     this.admission = new Admission();
     this.servers = new ServerReport(this);
     this.handles = new Handles();
@@ -369,16 +362,9 @@ class Shared {
     return call;
   }
 
-  /** Ends a call that the addon has answered on this thread. @param {number} number @param {unknown} value */
-  answerDirectly(number, value) {
-    this.directReads--;
-    this.take(number).resolve(value);
-  }
-
   /** Takes what waits in the addon and gives it to whom it is for. */
   pump() {
     const items = this.native.take();
-    this.directReads = DIRECT_READS_MAX;
     for (let at = 0; at < items.length; at += 3) {
       const [kind, number, value] = [items[at], items[at + 1], items[at + 2]];
       if ((kind === ANSWER || kind === FAILURE) && number === this.drain?.number) this.drain.end();

@@ -65,6 +65,12 @@ test("a read does not overtake a subscription or a message", async (t) => {
   }
 });
 
+test("after some work in the same turn of the event loop, a read takes the queue", async () => {
+  await untilDirect(() => node.get("key"));
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+  assert.equal(await isDirect(() => node.get("key")), false);
+});
+
 test("a loop that polls a key lets timers run, and sees the key expire", async () => {
   await untilDirect(() => node.get("flag"));
   setTimeout(() => node.set("flag", "1"));

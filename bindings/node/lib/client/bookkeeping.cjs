@@ -20,7 +20,9 @@ const AGAIN_MS = 500;
 const isOutage = (error) => error instanceof Error && "code" in error && OUTAGES.has(String(error.code));
 
 class Bookkeeping {
-  constructor() {
+  /** @param {() => boolean} isLeaving whether the node is leaving, which cuts writes short and removes their subjects */
+  constructor(isLeaving) {
+    this.isLeaving = isLeaving;
     /** The newest write for each subject, until it has ended. @type {Map<string, object>} */
     this.open = new Map();
     this.hasWarned = false;
@@ -51,7 +53,7 @@ class Bookkeeping {
           end();
           throw error;
         }
-        if (!this.hasWarned)
+        if (!this.hasWarned && !this.isLeaving())
           warn(
             "QUORATE_CLUSTER_UNAVAILABLE",
             `listings and counts are written when the cluster is back: ${error.message}`,
