@@ -5,7 +5,7 @@
 
 const { checkCommand, checkMessage } = require("./client/arguments.cjs");
 const { Bookkeeping } = require("./client/bookkeeping.cjs");
-const { mayReadDirectly, noteDirectRead } = require("./client/direct-reads.cjs");
+const { DirectAnswer, mayReadDirectly } = require("./client/direct-reads.cjs");
 const { ListingOrder } = require("./client/listing-order.cjs");
 const { Namespace } = require("./namespace.cjs");
 
@@ -132,10 +132,7 @@ class Handle {
       const isFirst = this.#unanswered.size === 0 && this.#subscriptionCalls === 0;
       const mayRead = isFirst && !shared.left && mayReadDirectly();
       const result = this.lane.command(call, all, this.isInternal ? manner | INTERNAL : manner, mayRead);
-      if (Array.isArray(result)) {
-        noteDirectRead();
-        return shared.take(call).resolve(result[0]);
-      }
+      if (Array.isArray(result)) return new DirectAnswer(result[0]);
       // A blocking pop can end before earlier writes, or wait forever.
       if (words[0] !== "BRPOP") this.#noteCommand(call, manner);
       // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.

@@ -6,6 +6,7 @@
 
 const { EventEmitter } = require("node:events");
 const { Admission } = require("./matchmaking/admission.cjs");
+const { DirectAnswer, hasReadDirectly } = require("./client/direct-reads.cjs");
 const { Aside } = require("./hosting/store-hand-over.cjs");
 const { context, removeAtExit, testRun } = require("./process/context.cjs");
 const { QuorateError } = require("./error.cjs");
@@ -300,27 +301,27 @@ class Shared {
   ask(begin, unanswered) {
     if (this.isGone) return Promise.reject(stopped());
     // Reading `process.env` is slow, so a burst of calls does it once.
-    const misplaced = this.calls.size === 0 && this.followVariables();
+    const misplaced = this.calls.size === 0 && !hasReadDirectly() && this.followVariables();
     this.isUsed = true;
     if (misplaced) return Promise.reject(misplaced);
     if (!this.left && !this.drain) this.servers.noteCall();
     return new Promise((resolve, reject) => {
       const number = this.next();
+      try {
+        const result = begin(number);
+        if (result instanceof DirectAnswer) return resolve(result.value);
+      } catch (error) {
+        return reject(this.failureOf(error));
+      }
       this.calls.set(number, { resolve, reject, unanswered });
       if (this.calls.size === 1 || this.left) this.updateHold();
-      try {
-        begin(number);
-      } catch (error) {
-        this.take(number);
-        reject(this.failureOf(error));
-      }
     });
   }
 
   /**
    * As `ask`, for a call of which a program may make any number. Those beyond the limit share one promise.
    *
-   * @param {(number: number) => void} begin
+   * @param {(number: number) => unknown} begin may return a `DirectAnswer`
    * @param {Set<number>} [unanswered] a set from which the answer removes the call's number
    * @returns {Promise<any>}
    */

@@ -12,13 +12,21 @@ const TURN_MS = 1;
 /** When the direct reads of this turn must end, if it has made one. @type {number | undefined} */
 let deadline;
 
+const hasReadDirectly = () => deadline !== undefined;
+
 const mayReadDirectly = () => deadline === undefined || performance.now() < deadline;
 
-function noteDirectRead() {
-  if (deadline !== undefined) return;
-  deadline = performance.now() + TURN_MS;
-  setImmediate(() => (deadline = undefined));
+/** The result of a direct read. The first of a turn starts that turn's time. */
+class DirectAnswer {
+  /** @param {unknown} value */
+  constructor(value) {
+    this.value = value;
+    if (deadline !== undefined) return;
+    deadline = performance.now() + TURN_MS;
+    setImmediate(() => (deadline = undefined));
+  }
 }
 
+exports.DirectAnswer = DirectAnswer;
+exports.hasReadDirectly = hasReadDirectly;
 exports.mayReadDirectly = mayReadDirectly;
-exports.noteDirectRead = noteDirectRead;
