@@ -49,17 +49,21 @@ const onLinux = { skip: process.platform !== "linux" && "only Linux tells a proc
 
 const isGlibc = process.report.getReport().header.glibcVersionRuntime !== undefined;
 
-test("a game shrinks again after most of its keys were deleted", { skip: !isGlibc && "only glibc needs a trim" }, async (t) => {
-  const node = await Node.start({ alone: true, config: '[consensus]\nsnapshot_log_bytes = "1 MiB"' });
-  t.after(() => node.leave());
-  const batches = Array.from({ length: 60 }, (_, batch) => Array.from({ length: 1000 }, (_, at) => `${batch}:${at}`));
-  const start = process.memoryUsage.rss();
-  for (const keys of batches) await node.command("MSET", ...keys.flatMap((key) => [key, value.slice(0, 1000)]));
-  const full = process.memoryUsage.rss();
-  // The keys that stay keep the heap from shrinking at its end.
-  for (const keys of batches) await node.del(...keys.slice(1));
-  await until("half of the memory", () => process.memoryUsage.rss() < (start + full) / 2, 60_000);
-});
+test(
+  "a game shrinks again after most of its keys were deleted",
+  { skip: !isGlibc && "only glibc needs a trim" },
+  async (t) => {
+    const node = await Node.start({ alone: true, config: '[consensus]\nsnapshot_log_bytes = "1 MiB"' });
+    t.after(() => node.leave());
+    const batches = Array.from({ length: 60 }, (_, batch) => Array.from({ length: 1000 }, (_, at) => `${batch}:${at}`));
+    const start = process.memoryUsage.rss();
+    for (const keys of batches) await node.command("MSET", ...keys.flatMap((key) => [key, value.slice(0, 1000)]));
+    const full = process.memoryUsage.rss();
+    // The keys that stay keep the heap from shrinking at its end.
+    for (const keys of batches) await node.del(...keys.slice(1));
+    await until("half of the memory", () => process.memoryUsage.rss() < (start + full) / 2, 60_000);
+  },
+);
 
 test("full processes with 400 MB each survive, restart, and take in a new one", onLinux, async (t) => {
   const [dataMax, folder] = [400_000_000, place()];

@@ -144,8 +144,9 @@ fn every_type_fills_the_state_up_to_the_limit_and_writes_resume() {
         "GEOADD k 1 2 m#",
         "SETRANGE k# 500 x",
         "SADD k m#",
-        "HSET k f# v",
-        "HINCRBY k f# 1",
+        // With short fields, the first hash that is not small would exceed the limit.
+        &format!("HSET k f# {}", "v".repeat(60)),
+        &format!("HINCRBY k {}# 1", "f".repeat(60)),
         "RPUSH k e#",
         "ZADD k # m#",
         "XADD k * field value-of-entry-#",
@@ -165,9 +166,10 @@ fn every_type_fills_the_state_up_to_the_limit_and_writes_resume() {
 fn a_small_command_with_a_large_result_is_refused() {
     let mut runner = limited_runner();
     let members: String = (0..130).map(|number| format!(" 1 m{number}")).collect();
-    for request in ["SADD set", "ZADD sorted", "RPUSH list"] {
+    for request in ["SADD set", "ZADD sorted"] {
         assert!(runner.run(&format!("{request}{members}")).starts_with(':'));
     }
+    assert_eq!(runner.run(&format!("RPUSH list {}", "x".repeat(21_000))), ":1");
     assert_eq!(runner.run("SETRANGE text 19999 x"), ":20000");
     for request in [
         "SETRANGE new 16000000 x",
