@@ -10,7 +10,6 @@
 
 use std::iter::repeat_n;
 use std::pin::pin;
-use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -38,6 +37,8 @@ use crate::node::{Bound, DurableError, Error, Node};
 
 /// Maximum bytes of one call's requests per log entry. A larger request is sent alone.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
+/// So few requests stay in one entry even if that is long, because its fork copies little for them.
+const UNSPLIT_LEN_MAX: usize = 32;
 
 /// The results of requests that have been submitted, one for each.
 type StartedWrites = BoxFuture<'static, Vec<Result<Reply, Error>>>;
@@ -71,8 +72,8 @@ impl Node {
     ///
     /// Reads are linearizable and see earlier writes. Use [`Node::wait`] for [blocking
     /// commands](Command::is_blocking). Leading reads share one read index; the requests from the
-    /// first write to the last share log entries, each of up to 1 MiB and a few thousand elements.
-    /// On one machine with a store, a permanent write waits for its upload.
+    /// first write to the last share log entries of up to 1 MiB. On one machine with a store, a
+    /// permanent write waits for its upload.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -647,22 +648,26 @@ async fn relay_backup(
     })
 }
 
-/// Returns how many leading requests fit into [`BATCH_BYTES_MAX`] and make no long entry together;
-/// at least one.
+/// Returns how many leading requests fit into [`BATCH_BYTES_MAX`]; at least one. Many requests are
+/// halved until they make no long entry.
 fn batch_len(consensus: &Consensus, requests: &[Request]) -> usize {
     if requests.len() == 1 {
         return 1;
     }
-    let session = consensus.session().unwrap_or_default();
-    let (mut bytes, mut effort) = (0_usize, 0_usize);
-    consensus.with_state(|keyspace| {
-        let fits = |request: &&Request| {
-            bytes = bytes.saturating_add(codec::size_of(*request));
-            effort = effort.saturating_add(keyspace.effort_of(session, slice::from_ref(request)));
-            bytes <= BATCH_BYTES_MAX && effort < LONG_EFFORT
-        };
-        requests.iter().take_while(fits).count().max(1)
-    })
+    let mut bytes = 0usize;
+    let fits = |request: &&Request| {
+        bytes = bytes.saturating_add(codec::size_of(*request));
+        bytes <= BATCH_BYTES_MAX
+    };
+    let mut len = requests.iter().take_while(fits).count().max(1);
+    let is_long = |requests: &[Request]| {
+        let session = consensus.session().unwrap_or_default();
+        consensus.with_state(|keyspace| keyspace.effort_of(session, requests)) >= LONG_EFFORT
+    };
+    while len > UNSPLIT_LEN_MAX && is_long(&requests[..len]) {
+        len /= 2;
+    }
+    len
 }
 
 const fn is_pop(operation: &Operation) -> bool {

@@ -37,3 +37,15 @@ async fn a_pipeline_of_small_writes_is_split_into_short_entries() {
     let entries = node.consensus().status().applied - before;
     assert!((3..10).contains(&entries), "{entries}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn edits_of_one_large_string_share_an_entry() {
+    let node = node(&MemoryNetwork::new(1), 1, &[], 1).await;
+    node.ready().await;
+    exec(&node, "SETBIT seen 16000000 1").await;
+    let edit = Request::One(Operation::new(0, command("SETBIT seen 5 0")));
+    let before = node.consensus().status().applied;
+    assert_eq!(node.execute(vec![edit; 1000]).await, vec![Ok(Reply::count(0)); 1000]);
+    let entries = node.consensus().status().applied - before;
+    assert!(entries < 4, "{entries}");
+}
