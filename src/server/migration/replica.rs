@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_data::command::bridge::StreamPlace;
-use quorate_data::command::{self, Command, Operation};
+use quorate_data::command::stream_id::NewId;
+use quorate_data::command::{self, Command, Operation, StreamCommand};
 use quorate_data::keyspace::Keyspace;
 use quorate_data::rdb::excerpt;
 use quorate_data::resp::{Decoder, Limits};
@@ -207,6 +208,9 @@ impl Stream<'_> {
                 self.batch.refusals.push("a whole script; set lua-replicate-commands".to_owned());
             }
             _ => match parse(words) {
+                // Redis replicates each new entry with its ID. A repeat that `IDMP` has kept out
+                // comes as the client sent it.
+                Ok(Command::Stream(StreamCommand::Add { id: NewId::Next, .. })) => {}
                 Ok(command) => {
                     // Libraries belong to no database, and the cluster may lack the selected one.
                     let is_library = matches!(command, Command::Script(_));
@@ -260,7 +264,7 @@ fn without_comparison(words: &[Bytes]) -> Option<Vec<Bytes>> {
 
 /// Options of `XADD` and `XTRIM` that have no effect on a replica, with the number of their words.
 /// Redis replicates an approximate trim as an exact one but keeps `LIMIT`, which is invalid for
-/// clients. It replicates an idempotent `XADD` only if the entry was new.
+/// clients. It has also decided already whether the entry of an idempotent `XADD` is new.
 const SPENT_OPTIONS: [(&str, usize); 3] = [("limit", 2), ("idmp", 3), ("idmpauto", 2)];
 
 /// Parses a replicated command. Options come before fields, so a failed parse is retried without
