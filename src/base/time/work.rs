@@ -1,8 +1,9 @@
-//! Reads a thread's processor time.
+//! Times work: reads a thread's processor time, and a clock that is cheap enough for inner loops.
 //!
 //! Time during which the process is paused is not counted. Systems without a thread CPU clock fall
 //! back to elapsed time.
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -31,6 +32,31 @@ impl WorkTimer {
     pub fn exceeds(&self, limit: Duration) -> bool {
         self.started_at.elapsed() > limit && self.cpu_time() > limit
     }
+}
+
+/// Notices the kernel's timer ticks, which come every few milliseconds. That is several times
+/// cheaper than reading the exact time.
+#[derive(Debug, Default)]
+pub struct CoarseTicks(AtomicU32);
+
+impl CoarseTicks {
+    /// Returns `true` if there was a tick since the last call, or if the system does not tell.
+    pub fn has_ticked(&self) -> bool {
+        let Some(now) = coarse_nanos() else { return true };
+        let has_ticked = self.0.load(Relaxed) != now;
+        self.0.store(now, Relaxed);
+        has_ticked
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn coarse_nanos() -> Option<u32> {
+    rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse).tv_nsec.try_into().ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn coarse_nanos() -> Option<u32> {
+    None
 }
 
 #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]

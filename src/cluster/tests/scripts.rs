@@ -163,3 +163,36 @@ async fn a_script_run_on_one_node_is_cached_on_all() {
     }
     until_equal(&nodes).await;
 }
+
+/// Only a runtime with threads runs scripts inline, so this test takes real time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_batch_that_is_too_long_for_the_nodes_thread_takes_effect_once() {
+    let members = (0..10_000).map(|number| Bytes::from(number.to_string()));
+    let words: Vec<_> = ["SADD", "large"].map(Bytes::from).into_iter().chain(members).collect();
+    let fill = Request::One(Operation::new(0, Command::parse(&words).unwrap()));
+    for long in [
+        "for _ = 1, 3e6 do end",
+        "redis.call('sunionstore', 'copy', 'large')",
+        "local t = {} for _ = 1, 17 do t = {t, t} end cjson.encode(t)",
+        "redis.call('setrange', 'text', 500000, 'x') redis.call('get', 'text')",
+    ] {
+        let nodes = [node(&MemoryNetwork::new(1), 1).await];
+        form(&nodes).await;
+        submit(&nodes[0], fill.clone()).await;
+        let script = format!(
+            "redis.call('hincrby', 'h', ARGV[1], 1)
+            if ARGV[1] == 'long' then pcall(function() {long} end) end
+            return redis.call('hincrby', 'h', ARGV[1], 1)"
+        );
+        // These runs show that the script is short.
+        for _ in 0..10 {
+            submit(&nodes[0], eval(&script, "short")).await;
+        }
+        let requests = ["before", "long", "behind"].map(|field| eval(&script, field)).into();
+        let replies = timeout(TEST_TIMEOUT, nodes[0].consensus.submit(requests)).await.unwrap();
+        assert_eq!(replies.unwrap(), [2, 2, 2].map(Reply::Integer), "{long}");
+        for field in ["before", "long", "behind"] {
+            assert_eq!(read(&nodes[0], field).await, bulk("2"), "{long}");
+        }
+    }
+}

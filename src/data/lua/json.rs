@@ -8,9 +8,10 @@ use std::sync::Arc;
 use mlua::{Lua, MultiValue, Table, Value};
 use parking_lot::Mutex;
 
-use super::fault::{NO_MEMORY, ScriptError};
+use super::fault::ScriptError;
 use super::json_read::Reader;
 use super::json_settings::{NonFinite, Settings, depth_exceeded};
+use super::limits::Limiter;
 use super::value::{format_g, optional_integer, string, type_name};
 
 /// The `cjson` settings, which are reset before each script.
@@ -22,15 +23,16 @@ impl Json {
         *self.0.lock() = Settings::default();
     }
 
-    pub(super) fn library(&self, lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
+    pub(super) fn library(&self, lua: &Lua, limiter: &Limiter) -> mlua::Result<Table> {
         let library = lua.create_table()?;
         library.raw_set("null", Value::NULL)?;
         library.raw_set("_NAME", "cjson")?;
         library.raw_set("_VERSION", "2.1.0")?;
-        let json = self.clone();
+        let (json, handle) = (self.clone(), limiter.clone());
         let encode = move |lua: &Lua, arguments: MultiValue| {
             let value = single_argument(lua, &arguments, "encode")?;
-            let mut writer = Writer { lua, settings: *json.0.lock(), out: Vec::new(), memory_max };
+            let mut writer =
+                Writer { lua, settings: *json.0.lock(), out: Vec::new(), limiter: &handle };
             writer.value(value, 0)?;
             lua.create_string(writer.out)
         };
@@ -41,7 +43,8 @@ impl Json {
             Reader::new(lua, &string(lua, &arguments, 1, "decode")?, *json.0.lock()).read()
         };
         library.raw_set("decode", lua.create_function(decode)?)?;
-        let new = move |lua: &Lua, ()| Self::default().library(lua, memory_max);
+        let limiter = limiter.clone();
+        let new = move |lua: &Lua, ()| Self::default().library(lua, &limiter);
         library.raw_set("new", lua.create_function(new)?)?;
         self.add_number_setters(lua, &library)?;
         self.add_flag_setters(lua, &library)?;
@@ -166,7 +169,7 @@ struct Writer<'a> {
     lua: &'a Lua,
     settings: Settings,
     out: Vec<u8>,
-    memory_max: usize,
+    limiter: &'a Limiter,
 }
 
 impl Writer<'_> {
@@ -176,10 +179,7 @@ impl Writer<'_> {
     }
 
     fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
-        // A shared table is encoded once per reference, so the output can outgrow Lua's memory.
-        if self.out.len() > self.memory_max {
-            return Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()));
-        }
+        self.limiter.check_output(self.out.len())?;
         match value {
             Value::String(text) => self.text(&text.as_bytes()),
             Value::Integer(_) | Value::Number(_) => return self.number(value),

@@ -3,14 +3,22 @@
 //! `sandbox.rs` ends a script that exceeds them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use quorate_base::time::duration_text;
+use quorate_base::time::work::CoarseTicks;
 use serde::{Deserialize, Serialize};
 
+use super::fault::{NO_MEMORY, StopFlag};
 use crate::command::Error;
 use crate::keyspace::Stopped;
+
+/// Steps between two looks at the watch; few, since one instruction can copy megabytes.
+pub(super) const LOOK_INTERVAL: u32 = 100;
+/// Below this size, an output is encoded too quickly to need the watch.
+const WATCHED_OUTPUT_MIN: usize = 64 * 1024;
 
 /// Enforces the time limit of scripts.
 pub trait Watch: std::fmt::Debug + Send + Sync {
@@ -66,6 +74,47 @@ impl Limits {
     pub fn new(config: &Config, watch: Arc<dyn Watch>) -> Self {
         let memory_max = usize::try_from(config.memory_max.as_u64()).unwrap_or(usize::MAX);
         Self { memory_max, watch }
+    }
+}
+
+/// Stops the script of one sandbox when its watch says so. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Limiter(Arc<LimiterState>);
+
+struct LimiterState {
+    limits: Limits,
+    stop: StopFlag,
+    ticks: CoarseTicks,
+    /// The steps of [`Limiter::check_step`] that the watch has not been told of.
+    steps: AtomicU32,
+}
+
+impl Limiter {
+    pub(super) fn new(limits: &Limits, stop: &StopFlag) -> Self {
+        let (ticks, steps) = Default::default();
+        Self(Arc::new(LimiterState { limits: limits.clone(), stop: stop.clone(), ticks, steps }))
+    }
+
+    pub(super) fn check(&self, steps: u32) -> mlua::Result<()> {
+        let LimiterState { limits, stop, .. } = &*self.0;
+        limits.watch.look(u64::from(steps)).map_or(Ok(()), |stopped| Err(stop.stop(stopped)))
+    }
+
+    /// Counts a step that is usually short, but can take any time, as a call of a C function does.
+    pub(super) fn check_step(&self) -> mlua::Result<()> {
+        let steps = self.0.steps.load(Relaxed) + 1;
+        let is_due = steps >= LOOK_INTERVAL || self.0.ticks.has_ticked();
+        self.0.steps.store(if is_due { 0 } else { steps }, Relaxed);
+        if is_due { self.check(steps) } else { Ok(()) }
+    }
+
+    /// Checks an encoder that has written `len` bytes. A shared table is encoded once for each
+    /// reference, so the output can outgrow Lua's memory.
+    pub(super) fn check_output(&self, len: usize) -> mlua::Result<()> {
+        if len > self.0.limits.memory_max {
+            return Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()));
+        }
+        if len < WATCHED_OUTPUT_MIN { Ok(()) } else { self.check_step() }
     }
 }
 

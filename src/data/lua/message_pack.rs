@@ -4,7 +4,8 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::fault::{NO_MEMORY, ScriptError};
+use super::fault::ScriptError;
+use super::limits::Limiter;
 use super::value::{integer, optional_integer, string};
 
 /// Maximum table depth when packing. Deeper tables are packed as nil.
@@ -12,14 +13,14 @@ const WRITE_DEPTH_MAX: usize = 16;
 /// Maximum nesting depth when unpacking.
 const READ_DEPTH_MAX: usize = 128;
 
-pub(super) fn library(lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
+pub(super) fn library(lua: &Lua, limiter: Limiter) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack = move |lua: &Lua, arguments: MultiValue| {
         if arguments.is_empty() {
             let reason = "MessagePack pack needs input.";
             return Err(ScriptError::bad_argument(lua, 0, "pack", reason));
         }
-        let mut out = Writer { out: Vec::new(), memory_max };
+        let mut out = Writer { out: Vec::new(), limiter: &limiter };
         arguments.iter().try_for_each(|value| out.value(value, 0))?;
         lua.create_string(out.out)
     };
@@ -42,16 +43,14 @@ pub(super) fn library(lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
     Ok(library)
 }
 
-struct Writer {
+struct Writer<'a> {
     out: Vec<u8>,
-    memory_max: usize,
+    limiter: &'a Limiter,
 }
 
-impl Writer {
+impl Writer<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
-        if self.out.len() > self.memory_max {
-            return Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()));
-        }
+        self.limiter.check_output(self.out.len())?;
         match value {
             Value::String(text) => self.text(&text.as_bytes()),
             Value::Boolean(value) => self.out.push(0xc2 + u8::from(*value)),

@@ -18,7 +18,7 @@ use quorate_base::ordered::OrdMap;
 use super::api::{self, MISSING_COMMAND, Protocol};
 use super::fault::{self, NO_MEMORY, ScriptError, StopFlag};
 use super::json::Json;
-use super::limits::{Limits, out_of_memory};
+use super::limits::{LOOK_INTERVAL, Limiter, Limits, out_of_memory};
 use super::random::Random;
 use super::value::{self, to_lua, to_reply};
 use super::{bits, message_pack, string_lib, struct_pack};
@@ -26,9 +26,6 @@ use crate::command::script::{Run, ScriptName};
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
 
-/// Instructions between limit checks; small, since one instruction can copy megabytes. Every call
-/// is checked too, because a C function counts as one instruction however long it runs.
-const HOOK_INTERVAL: u32 = 100;
 /// Maximum number of cached compiled scripts.
 const COMPILED_MAX: usize = 1000;
 
@@ -59,9 +56,9 @@ impl Sandbox {
         let protocol = Protocol::default();
         let random = Random::default();
         let json = Json::default();
-        let run = build_env(&lua, limits, &stop, &protocol, &random, &json)?;
+        let limiter = Limiter::new(limits, &stop);
+        let run = build_env(&lua, limits, &limiter, &stop, &protocol, &random, &json)?;
         let functions = lua.create_table()?;
-        let watch = Arc::clone(&limits.watch);
         let hook_stop = stop.clone();
         let is_running = Arc::new(AtomicBool::new(false));
         let is_watched = Arc::clone(&is_running);
@@ -73,14 +70,14 @@ impl Sandbox {
             if hook_stop.is_stopped() {
                 return Err(mlua::Error::RuntimeError("stopped".to_owned()));
             }
-            let instructions = if debug.event() == DebugEvent::Count { HOOK_INTERVAL } else { 1 };
-            match watch.look(u64::from(instructions)) {
-                None => Ok(VmState::Continue),
-                Some(stopped) => Err(hook_stop.stop(stopped)),
-            }
+            // Calls are checked too, because a C function is one instruction however long it runs.
+            let is_count = debug.event() == DebugEvent::Count;
+            let checked =
+                if is_count { limiter.check(LOOK_INTERVAL) } else { limiter.check_step() };
+            checked.map(|()| VmState::Continue)
         };
         lua.set_global_hook(
-            HookTriggers::new().on_calls().every_nth_instruction(HOOK_INTERVAL),
+            HookTriggers::new().on_calls().every_nth_instruction(LOOK_INTERVAL),
             hook,
         )?;
         let memory_max = limits.memory_max;
@@ -238,6 +235,7 @@ impl Sandbox {
 fn build_env(
     lua: &Lua,
     limits: &Limits,
+    limiter: &Limiter,
     stop: &StopFlag,
     protocol: &Protocol,
     random: &Random,
@@ -254,10 +252,10 @@ fn build_env(
     libraries.raw_set("redis", api::library(lua, protocol)?)?;
     libraries.raw_set("bit", bits::library(lua)?)?;
     libraries.raw_set("struct", struct_pack::library(lua)?)?;
-    libraries.raw_set("cmsgpack", message_pack::library(lua, limits.memory_max)?)?;
-    libraries.raw_set("cjson", json.library(lua, limits.memory_max)?)?;
+    libraries.raw_set("cmsgpack", message_pack::library(lua, limiter.clone())?)?;
+    libraries.raw_set("cjson", json.library(lua, limiter)?)?;
     let host = lua.create_table()?;
-    string_lib::install(lua, &globals.get("string")?, &host, limits, stop)?;
+    string_lib::install(lua, &globals.get("string")?, &host, limiter.clone(), limits.memory_max)?;
     host.raw_set("libraries", libraries)?;
     host.raw_set("explain", lua.create_function(fault::to_script_value)?)?;
     let stop = stop.clone();

@@ -2,27 +2,12 @@
 //!
 //! These step-counting versions replace uninterruptible C code. Source: Lua 5.1.5, `lstrlib.c`.
 
-use std::sync::Arc;
-
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::fault::{ScriptError, StopFlag};
-use super::limits::{Limits, Watch};
+use super::fault::ScriptError;
+use super::limits::Limiter;
 use super::pattern::{Capture, MatchError, Matcher};
 use super::value::{integer, optional_integer, string, text, type_name};
-
-/// Stops a string operation that exceeds the script's time limit.
-#[derive(Clone)]
-struct Limiter {
-    watch: Arc<dyn Watch>,
-    stop: StopFlag,
-}
-
-impl Limiter {
-    fn check(&self, steps: u32) -> mlua::Result<()> {
-        self.watch.look(u64::from(steps)).map_or(Ok(()), |stopped| Err(self.stop.stop(stopped)))
-    }
-}
 
 /// Installs the functions in `library`, and the helpers for the sandbox's own Lua code (the
 /// prelude) in `host`.
@@ -30,11 +15,9 @@ pub(super) fn install(
     lua: &Lua,
     library: &Table,
     host: &Table,
-    limits: &Limits,
-    stop: &StopFlag,
+    limiter: Limiter,
+    memory_max: usize,
 ) -> mlua::Result<()> {
-    let limiter = Limiter { watch: Arc::clone(&limits.watch), stop: stop.clone() };
-    let memory_max = limits.memory_max;
     let handle = limiter.clone();
     let find = move |lua: &Lua, arguments: MultiValue| search(lua, &arguments, &handle, true);
     library.raw_set("find", lua.create_function(find)?)?;

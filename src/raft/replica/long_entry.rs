@@ -19,11 +19,16 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 /// An entry with this many elements is long: it takes a few milliseconds to apply.
 pub const LONG_EFFORT: usize = 8192;
 
+/// Returns `false` on a single-threaded runtime, as in a simulation.
+pub(crate) fn has_blocking_threads() -> bool {
+    Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
+}
+
 /// Runs `work` on a blocking thread, or inline on a single-threaded runtime.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+    if !has_blocking_threads() {
         return Ok(work());
     }
     task::spawn_blocking(work).await.map_err(io::Error::other)

@@ -36,6 +36,7 @@ pub mod departed;
 mod eviction;
 pub mod features;
 pub mod index_queue;
+mod inline_scripts;
 pub(crate) mod lease;
 mod order;
 mod path;

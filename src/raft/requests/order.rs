@@ -18,7 +18,8 @@
 //! ```
 //!
 //! The first script waits until an entry of the leader's own is applied, because everything before
-//! that entry is then applied too. Scripts run on a thread of their own.
+//! that entry is then applied too. Scripts run on another thread, unless they are known to be short
+//! (`inline_scripts.rs`).
 //!
 //! Three checks keep a script's effects from being applied to another state than the one that it
 //! saw. Before each script, the leader compares the ends of the log and the fork, because the
@@ -45,7 +46,7 @@ use tokio::time::Instant;
 
 use super::shared::Requests;
 use super::speculative::{LeaderId, LogExtent, SequencerState, Settings, SpeculativeFork};
-use crate::replica::long_entry::{LONG_EFFORT, run_blocking};
+use crate::replica::long_entry::{LONG_EFFORT, has_blocking_threads, run_blocking};
 use crate::replica::raft::{Proposal, Types, Vote};
 use crate::replica::wire::{Answer, Call};
 
@@ -187,8 +188,8 @@ impl Requests {
         let is_changed = changed.any(|setting| setting == Setting::KeyMax);
         let key_max =
             if is_changed { self.replica.settings().count(Setting::KeyMax) } else { key_max };
-        let bytes_max = self.submission_max.saturating_sub(codec::size_of(&requests));
-        let limits = ScriptLimits { bytes_max, key_max };
+        let bytes = codec::size_of(&requests);
+        let bytes_max = self.submission_max.saturating_sub(bytes);
         self.order.script_timer.begin(lua.time_max);
         loop {
             let fork = match order.fork.take() {
@@ -199,23 +200,34 @@ impl Requests {
                 let watch = Arc::clone(&self.order.script_timer) as Arc<dyn lua::Watch>;
                 Box::new(Engine::new(lua::Limits::new(&lua, watch)))
             });
-            let action = Action::Batch { session, serial, acknowledged, requests };
+            let action =
+                Action::Batch { session, serial, acknowledged, requests: Arc::clone(&requests) };
             let entry = Entry { at: self.replica.state.stamp(), action };
+            let is_inline = has_blocking_threads()
+                && order.inline.allows(&requests, bytes)
+                && fork.keyspace.effort(&entry) < LONG_EFFORT;
+            let effort_max = is_inline.then_some(LONG_EFFORT);
+            let limits = ScriptLimits { bytes_max, key_max, effort_max };
+            let at = entry.at;
             let timer = Arc::clone(&self.order.script_timer);
             let run = move || {
-                let mut fork = fork;
+                let (mut fork, started) = (fork, Instant::now());
+                let rehearse = || fork.keyspace.rehearse(&entry, engine, limits);
                 let (engine, result) =
-                    timer.time_pass(|| fork.keyspace.rehearse(&entry, engine, limits));
-                (fork, engine, entry.at, result)
+                    if is_inline { timer.time_inline(rehearse) } else { timer.time_pass(rehearse) };
+                (fork, engine, result, started.elapsed())
             };
-            let (mut fork, engine, at, result) =
-                run_blocking(run).await.map_err(|_| ProposeError::Stopped)?;
+            let (mut fork, engine, result, took) = match is_inline {
+                true => run(),
+                false => run_blocking(run).await.map_err(|_| ProposeError::Stopped)?,
+            };
             order.engine = Some(engine);
             match result {
-                Rehearsed::Done(requests) => {
+                Rehearsed::Done(effects) => {
+                    order.inline.record_done(&requests, took, is_inline);
                     fork.last_used = Instant::now();
                     fork.extent.last = fork.extent.last.saturating_add(1);
-                    let action = Action::Batch { session, serial, acknowledged, requests };
+                    let action = Action::Batch { session, serial, acknowledged, requests: effects };
                     let written = self.write(Entry { at, action }, Some(fork.leader)).await;
                     order.fork = Some(fork);
                     return written;
@@ -224,7 +236,10 @@ impl Requests {
                     // A stopped script has left partial writes in the fork. Run the others on a new
                     // one.
                     self.replica.state.drop_in_background(fork);
-                    requests = next;
+                    order.inline.record_stopped(is_inline);
+                    if !is_inline {
+                        requests = next;
+                    }
                 }
             }
         }

@@ -18,6 +18,11 @@ const INSTRUCTIONS_PER_MS: u64 = 1_000_000;
 /// Most scripts finish within this time, and so avoid the system call that starts a timer.
 const TIMER_DELAY: Duration = Duration::from_millis(1);
 
+/// After [`TIMER_DELAY`], scripts on the node's own thread may take this much more processor time.
+pub(super) const INLINE_TIME_MAX: Duration = Duration::from_millis(2);
+/// Also limits those scripts, because one long step can come before their timer starts.
+pub(super) const INLINE_ELAPSED_MAX: Duration = Duration::from_millis(20);
+
 /// Enforces the time limit on the scripts of one entry.
 #[derive(Debug, Default)]
 pub(super) struct ScriptTimer(Mutex<Option<Run>>);
@@ -29,11 +34,31 @@ struct Run {
     spent: Duration,
     /// Times the current pass.
     pass: Option<WorkTimer>,
-    script_start: Instant,
-    /// Times the current script once it has run for [`TIMER_DELAY`].
-    script: Option<WorkTimer>,
+    /// Times the current pass instead, if it runs on the node's own thread.
+    inline: Option<LateTimer>,
+    script: LateTimer,
     instructions: u64,
     is_killed: bool,
+}
+
+/// Measures processor time from [`TIMER_DELAY`] after its creation.
+#[derive(Debug)]
+struct LateTimer {
+    created_at: Instant,
+    timer: Option<WorkTimer>,
+}
+
+impl LateTimer {
+    fn new() -> Self {
+        Self { created_at: Instant::now(), timer: None }
+    }
+
+    fn exceeds(&mut self, limit: Duration) -> bool {
+        if self.timer.is_none() && self.created_at.elapsed() > TIMER_DELAY {
+            self.timer = Some(WorkTimer::start());
+        }
+        self.timer.is_some_and(|timer| timer.exceeds(limit))
+    }
 }
 
 impl ScriptTimer {
@@ -42,8 +67,8 @@ impl ScriptTimer {
             time_max,
             spent: Duration::ZERO,
             pass: None,
-            script_start: Instant::now(),
-            script: None,
+            inline: None,
+            script: LateTimer::new(),
             instructions: 0,
             is_killed: false,
         });
@@ -52,14 +77,24 @@ impl ScriptTimer {
     /// Times one pass over the scripts that were not stopped. They run on the calling thread.
     pub(super) fn time_pass<T>(&self, scripts: impl FnOnce() -> T) -> T {
         if let Some(run) = &mut *self.0.lock() {
-            (run.pass, run.is_killed) = (Some(WorkTimer::start()), false);
+            run.pass = Some(WorkTimer::start());
         }
         let result = scripts();
         if let Some(run) = &mut *self.0.lock()
             && let Some(pass) = run.pass.take()
         {
             run.spent = run.spent.saturating_add(pass.cpu_time());
+            run.is_killed = false;
         }
+        result
+    }
+
+    /// Like [`Self::time_pass`], but interrupts the scripts after a few milliseconds.
+    pub(super) fn time_inline<T>(&self, scripts: impl FnOnce() -> T) -> T {
+        let set = |timer| self.0.lock().as_mut().map(|run| run.inline = timer);
+        set(Some(LateTimer::new()));
+        let result = scripts();
+        set(None);
         result
     }
 
@@ -85,7 +120,7 @@ impl Watch for ScriptTimer {
             );
             return Err(Error::Text(text.into()));
         }
-        (run.script_start, run.script, run.instructions) = (Instant::now(), None, 0);
+        (run.script, run.instructions) = (LateTimer::new(), 0);
         Ok(())
     }
 
@@ -98,16 +133,20 @@ impl Watch for ScriptTimer {
         };
         run.instructions = run.instructions.saturating_add(instructions);
         let limit = run.time_max;
-        if run.is_killed {
+        let is_late = run.script.exceeds(limit);
+        // A batch may have begun again since the kill, and its short scripts were not meant.
+        if run.is_killed && run.script.timer.is_some() {
             let error = Error::text("ERR Script killed by user with SCRIPT KILL; it had no effect");
             return Some(Stopped { error, is_late: false });
         }
         let millis = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         let is_over = run.instructions > millis.saturating_mul(INSTRUCTIONS_PER_MS);
-        if run.script.is_none() && run.script_start.elapsed() > TIMER_DELAY {
-            run.script = Some(WorkTimer::start());
+        if let Some(timer) = &mut run.inline
+            && (timer.exceeds(INLINE_TIME_MAX) || timer.created_at.elapsed() > INLINE_ELAPSED_MAX)
+        {
+            return Some(Stopped::interrupted());
         }
-        if !is_over && !run.script.is_some_and(|script| script.exceeds(limit)) {
+        if !is_over && !is_late {
             return None;
         }
         let text = format!(

@@ -10,6 +10,7 @@ use quorate_data::lua;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::inline_scripts::InlineScripts;
 use super::script_timer::ScriptTimer;
 use crate::replica::raft::{LogId, Types};
 use crate::replica::wire::Answer;
@@ -44,6 +45,7 @@ pub(super) struct SequencerState {
     /// Boxed, because it is large and each proposal moves it out and back, even if it is `None`.
     pub(super) fork: Option<Box<SpeculativeFork>>,
     pub(super) engine: Option<Box<dyn Interpreter>>,
+    pub(super) inline: InlineScripts,
 }
 
 /// A fork of the keyspace with all proposed entries applied, committed or not.

@@ -56,6 +56,16 @@ impl Keyspace {
         owners.filter_map(|owner| self.bound.count_for(owner)).fold(1, usize::saturating_add)
     }
 
+    pub(in crate::keyspace) fn effort_of_one(
+        &self,
+        session: SessionId,
+        operation: &Operation,
+    ) -> usize {
+        let Operation { database, command, .. } = operation;
+        let reader = Reader { keyspace: self, database: *database, at: self.now, context: None };
+        reader.effort(session, command)
+    }
+
     /// Like [`Self::effort`], for the requests of a session.
     #[must_use]
     pub fn effort_of<'r>(&self, session: SessionId, requests: &'r [Request]) -> usize {
@@ -63,9 +73,7 @@ impl Keyspace {
         let mut copied = BTreeSet::new();
         let mut effort = |operation: &'r Operation| {
             let Operation { database, command, .. } = operation;
-            let reader =
-                Reader { keyspace: self, database: *database, at: self.now, context: None };
-            let effort = reader.effort(session, command);
+            let effort = self.effort_of_one(session, operation);
             let is_copied = effort > 1
                 && edited_string(command).is_some_and(|key| !copied.insert((*database, key)));
             if is_copied { 1 } else { effort }

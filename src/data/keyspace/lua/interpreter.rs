@@ -50,6 +50,17 @@ pub struct Stopped {
     pub is_late: bool,
 }
 
+impl Stopped {
+    /// Stops a script that its caller will run again from the start.
+    #[must_use]
+    pub const fn interrupted() -> Self {
+        Self {
+            error: Error::text("ERR the script was interrupted; it had no effect"),
+            is_late: true,
+        }
+    }
+}
+
 /// The interface through which a running script accesses the keyspace.
 pub trait Calls {
     /// Returns a per-script seed for Lua's random number generator.
@@ -80,6 +91,9 @@ pub struct ScriptLimits {
     pub bytes_max: usize,
     /// Maximum length of a key.
     pub key_max: usize,
+    /// A script is stopped at a command that touches more elements than this, or has a reply of
+    /// that size.
+    pub effort_max: Option<usize>,
 }
 
 /// The state of running one entry's scripts on the leader's copy-on-write clone of the keyspace.

@@ -37,6 +37,9 @@ use crate::keyspace::{Effects, Event, Keyspace, Outcome, Removed};
 /// Maximum size of the calls that `MONITOR` shows of one script.
 const TRACE_BYTES_MAX: usize = 64 * 1024;
 
+/// How many bytes of a reply count as one element of effort.
+const BYTES_PER_ELEMENT: usize = 16;
+
 /// With `allow-oom`, the state may exceed its limit by 25% or this many bytes, whichever is more.
 const OOM_EXCESS_MIN: u64 = 64 * 1024 * 1024;
 
@@ -396,7 +399,7 @@ impl Calls for ScriptCalls<'_> {
             return Ok(Error::TooLong { size, limit }.into());
         }
         let exists = |key: Bytes| self.keyspace.live(self.database, &key).is_some();
-        let mut command = match Command::parse(args) {
+        let mut command = match spec.parse_request(args) {
             Ok(command) => command,
             Err(_) if key_before_payload(args).is_some_and(exists) => return Ok(busy_key().into()),
             Err(error) => return Ok(error.into()),
@@ -437,6 +440,10 @@ impl ScriptCalls<'_> {
         }
         let binding = if is_write { self.binding_of(&command) } else { Binding::None };
         let operation = Operation { database: self.database, binding, command };
+        let effort = || self.keyspace.effort_of_one(self.session.unwrap_or_default(), &operation);
+        if self.limits.effort_max.is_some_and(|limit| effort() > limit) {
+            return Err(Stopped::interrupted());
+        }
         let bytes_left = self.limits.bytes_max.saturating_sub(self.bytes);
         if let Some(steps) = self.keyspace.plan_flush(&operation, bytes_left) {
             self.bytes = self.bytes.saturating_add(codec::size_of(&steps));
@@ -454,6 +461,10 @@ impl ScriptCalls<'_> {
             state.operation(self.session, None, &operation, self.effects)
         });
         self.keyspace.reply_elements = elements;
+        // A script may decode a long string in one step.
+        if self.limits.effort_max.is_some_and(|limit| reply.size() / BYTES_PER_ELEMENT > limit) {
+            return Err(Stopped::interrupted());
+        }
         if let Some(error) = quota::oom_error(&reply).cloned() {
             // Scripts do not expect an OOM error between writes, so abort and undo them all.
             let stopped = Stopped { error, is_late: false };

@@ -53,7 +53,7 @@ impl Harness {
         if !operation.command.is_write() {
             return self.keyspace.read(at, &operation);
         }
-        let limits = ScriptLimits { bytes_max: 1 << 20, key_max: 100 };
+        let limits = ScriptLimits { bytes_max: 1 << 20, key_max: 100, effort_max: None };
         let engine = self.engine.take().unwrap();
         let request = Request::One(operation);
         let (engine, reply) = self.keyspace.run_request(at, &request, engine, limits);
@@ -271,13 +271,19 @@ fn a_script_that_exceeds_a_limit_has_no_effect() {
     assert_eq!(show(&env.run(&[b"dbsize"])), ":0");
 }
 
-/// Counts the limit checks.
-#[derive(Debug, Default)]
-struct CheckCounter(std::sync::atomic::AtomicU64);
+/// Counts down the limit checks. Until zero, each lasts as long as a slow call does.
+#[derive(Debug)]
+struct SlowChecks(parking_lot::Mutex<u64>);
 
-impl Watch for CheckCounter {
+impl Watch for SlowChecks {
     fn look(&self, _: u64) -> Option<Stopped> {
-        self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let mut missing = self.0.lock();
+        *missing = missing.checked_sub(1)?;
+        let ticks = quorate_base::time::work::CoarseTicks::default();
+        ticks.has_ticked();
+        while !ticks.has_ticked() {
+            std::thread::yield_now();
+        }
         None
     }
 }
@@ -292,13 +298,12 @@ fn the_limit_is_checked_between_calls_that_may_take_long_and_within_a_sort() {
         ("for i = 1, 50 do redis.call('keys', '*') end", 50),
         ("coroutine.wrap(function() for i = 1, 50 do collectgarbage() end end)()", 50),
     ] {
-        let checks = Arc::new(CheckCounter::default());
+        let checks = Arc::new(SlowChecks(min_checks.into()));
         let mut env = Harness::new();
         let limits = Limits::new(&Config::default(), Arc::clone(&checks) as Arc<dyn Watch>);
         env.engine = Some(Box::new(Engine::new(limits)));
         assert_eq!(env.eval(script), "Nil");
-        let checks = checks.0.load(std::sync::atomic::Ordering::Relaxed);
-        assert!(checks >= min_checks, "{checks} looks in {script}");
+        assert_eq!(*checks.0.lock(), 0, "looks are missing in {script}");
     }
 }
 
