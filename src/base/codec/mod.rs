@@ -16,6 +16,8 @@ pub const LIMIT: usize = 256 * 1024 * 1024;
 /// The format version that every encoded value begins with.
 pub const VERSION: u8 = 1;
 
+const LONG_FIELD_LEN: usize = 1024;
+
 const fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<LIMIT>()
 }
@@ -26,7 +28,7 @@ const fn config() -> impl bincode::config::Config {
 /// Panics if `value` cannot be encoded. For plain data, this is a bug in the type.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    let mut buffer = BytesMut::with_capacity(128);
+    let mut buffer = BytesMut::with_capacity(256);
     encode_into(value, &mut buffer);
     buffer.freeze()
 }
@@ -47,6 +49,10 @@ struct Appender<'a>(&'a mut BytesMut);
 impl bincode::enc::write::Writer for Appender<'_> {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
+        if bytes.len() >= LONG_FIELD_LEN {
+            // With an exact fit, the next small field would make the buffer double, and copy it.
+            self.0.reserve(bytes.len() + LONG_FIELD_LEN);
+        }
         self.0.extend_from_slice(bytes);
         Ok(())
     }

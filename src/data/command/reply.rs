@@ -105,7 +105,13 @@ impl Reply {
             | Self::Set(items)
             | Self::Map(items)
             | Self::Pairs(items)
-            | Self::Keyed(items) => items.iter().map(Self::size).fold(0, usize::saturating_add),
+            | Self::Keyed(items) => {
+                // Most elements are strings, and need no call.
+                let size = |item: &Self| {
+                    if let Self::Bulk(bytes) = item { bytes.len() + HEADER } else { item.size() }
+                };
+                items.iter().map(size).fold(0, usize::saturating_add)
+            }
             Self::Text(text) => text.len(),
             Self::Published(messages, reply) => {
                 let size = |message: &Message| message.channel.len() + message.payload.len();
@@ -127,6 +133,7 @@ impl Reply {
 
     /// Returns the elements of an aggregate. Any other reply has none.
     #[doc(hidden)]
+    #[inline]
     pub fn items(&self) -> &[Self] {
         match self {
             Self::Array(items)

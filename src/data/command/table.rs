@@ -109,7 +109,7 @@ impl Spec {
     /// Returns `true` if `flag` is among the flags.
     #[must_use]
     pub fn has(&self, flag: &str) -> bool {
-        self.flags.split(' ').any(|candidate| candidate == flag)
+        self.flags.as_bytes().split(|byte| *byte == b' ').any(|it| it == flag.as_bytes())
     }
 
     /// Returns `true` if a request of `words` words, including the name, satisfies the arity.
@@ -122,7 +122,7 @@ impl Spec {
     /// Parses a request that [`resolve`] has matched to this row.
     pub fn parse_request(&self, words: &[Bytes]) -> Result<Command, Error> {
         let parse = self.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
-        let name_words = if self.name.contains('|') { 2 } else { 1 };
+        let name_words = if self.name.bytes().any(|byte| byte == b'|') { 2 } else { 1 };
         parse(&mut Arguments::new(self.name, words.get(name_words..).unwrap_or_default()))
     }
 }
@@ -255,44 +255,55 @@ pub fn subcommands(container: &str) -> impl Iterator<Item = &'static Spec> + use
 /// Returns the keys of a request, as `COMMAND GETKEYS` does. Empty if the request is invalid.
 #[must_use]
 pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
-    let Ok(spec) = resolve(words) else {
-        return Vec::new();
-    };
+    let mut keys = Vec::new();
+    for_each_key(words, |key| keys.push(key.clone()));
+    keys
+}
+
+/// Like [`keys_of`], but allocates nothing for a command whose keys have fixed positions.
+pub fn for_each_key(words: &[Bytes], visit: impl FnMut(&Bytes)) {
+    let Ok(spec) = resolve(words) else { return };
+    if let Some(keys) = movable_keys(spec, words) {
+        return keys.iter().for_each(visit);
+    }
     let index = |index: i8| usize::try_from(index).unwrap_or(0);
     let (first, last, step) = spec.keys;
-    if spec.group == "stream" && spec.has("movablekeys") {
-        return stream_keys(words);
-    }
+    let end = match last {
+        _ if first == 0 => 0,
+        ..0 => words.len().saturating_sub(usize::from(last.unsigned_abs()) - 1),
+        0.. => index(last) + 1,
+    };
+    words.iter().take(end).skip(index(first)).step_by(index(step).max(1)).for_each(visit);
+}
+
+/// Returns the keys of a command whose other arguments decide where they are.
+fn movable_keys(spec: &Spec, words: &[Bytes]) -> Option<Vec<Bytes>> {
     if spec.name == "msetex" {
-        return conditional::keys_of_msetex(words);
-    }
-    if spec.group == "geo" && spec.has("movablekeys") {
-        return geo::keys_of_radius(words, usize::from(spec.arity.unsigned_abs()));
+        return Some(conditional::keys_of_msetex(words));
     }
     if spec.name == "sort" {
-        return words.get(1).into_iter().chain(sort::destination(words)).cloned().collect();
+        return Some(words.get(1).into_iter().chain(sort::destination(words)).cloned().collect());
     }
-    if spec.has("movablekeys") {
-        // A timeout, a script or a destination key may precede `numkeys`.
-        let has_leading_arg = spec.has("blocking") || spec.group == "scripting";
-        let numkeys_at = 1 + index(last) + usize::from(has_leading_arg);
-        let count = words.get(numkeys_at).and_then(|count| parse_integer(count));
-        let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
-        let sources = words.get(numkeys_at + 1..).and_then(|rest| rest.get(..count));
-        let Some(sources) = sources.filter(|_| count > 0) else {
-            return Vec::new();
-        };
-        return words.iter().skip(1).take(index(last)).chain(sources).cloned().collect();
+    if !spec.has("movablekeys") {
+        return None;
     }
-    if first == 0 {
-        return Vec::new();
+    if spec.group == "stream" {
+        return Some(stream_keys(words));
     }
-    let end = match last < 0 {
-        true => words.len().saturating_sub(usize::from(last.unsigned_abs()) - 1),
-        false => index(last) + 1,
+    if spec.group == "geo" {
+        return Some(geo::keys_of_radius(words, usize::from(spec.arity.unsigned_abs())));
+    }
+    // A timeout, a script or a destination key may precede `numkeys`.
+    let has_leading_arg = spec.has("blocking") || spec.group == "scripting";
+    let destinations = usize::try_from(spec.keys.1).unwrap_or(0);
+    let numkeys_at = 1 + destinations + usize::from(has_leading_arg);
+    let count = words.get(numkeys_at).and_then(|count| parse_integer(count));
+    let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
+    let sources = words.get(numkeys_at + 1..).and_then(|rest| rest.get(..count));
+    let Some(sources) = sources.filter(|_| count > 0) else {
+        return Some(Vec::new());
     };
-    let keys = words.iter().take(end).skip(index(first));
-    keys.step_by(index(step).max(1)).cloned().collect()
+    Some(words.iter().skip(1).take(destinations).chain(sources).cloned().collect())
 }
 
 /// Returns the keys of `XREAD` or `XREADGROUP`: the first half of the arguments after `STREAMS`.

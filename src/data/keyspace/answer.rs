@@ -46,14 +46,33 @@ enum State {
 
 /// A reply that is built incrementally from an iterator.
 pub(super) struct LazyReply {
-    /// Yields `None` for an element that is visited but skipped. An error becomes the whole reply.
-    elements: Box<dyn Iterator<Item = Option<Reply>> + Send>,
+    elements: Box<dyn Elements>,
     /// The expected number of replies, for preallocation.
     len: usize,
     /// The relative cost of one element.
     weight: usize,
     replies: Vec<Reply>,
     finish: fn(Vec<Reply>) -> Reply,
+}
+
+/// Yields `None` for an element that is visited but skipped. An error becomes the whole reply.
+trait Elements: Send {
+    /// Appends the next `steps` elements. Breaks at the end, or with an error.
+    fn append(&mut self, steps: usize, replies: &mut Vec<Reply>) -> ControlFlow<Option<Reply>>;
+}
+
+impl<I: Iterator<Item = Option<Reply>> + Send> Elements for I {
+    fn append(&mut self, steps: usize, replies: &mut Vec<Reply>) -> ControlFlow<Option<Reply>> {
+        for _ in 0..steps {
+            match self.next() {
+                Some(Some(error @ Reply::Error(_))) => return ControlFlow::Break(Some(error)),
+                Some(Some(element)) => replies.push(element),
+                Some(None) => {}
+                None => return ControlFlow::Break(None),
+            }
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 impl std::fmt::Debug for LazyReply {
@@ -94,14 +113,11 @@ impl LazyReply {
         if self.replies.is_empty() {
             self.replies.reserve_exact(self.len);
         }
-        for _ in 0..(steps / self.weight.max(1)).max(1) {
-            match self.elements.next() {
-                Some(Some(Reply::Error(error))) => return ControlFlow::Break(Reply::Error(error)),
-                Some(element) => self.replies.extend(element),
-                None => return ControlFlow::Break((self.finish)(self.replies)),
-            }
+        match self.elements.append((steps / self.weight.max(1)).max(1), &mut self.replies) {
+            ControlFlow::Break(Some(error)) => ControlFlow::Break(error),
+            ControlFlow::Break(None) => ControlFlow::Break((self.finish)(self.replies)),
+            ControlFlow::Continue(()) => ControlFlow::Continue(self),
         }
-        ControlFlow::Continue(self)
     }
 }
 

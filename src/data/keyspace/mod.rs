@@ -360,6 +360,11 @@ impl Keyspace {
         self.waits.len()
     }
 
+    /// Returns the session of each blocked client.
+    pub fn waiting_sessions(&self) -> impl Iterator<Item = SessionId> {
+        self.waits.sessions()
+    }
+
     /// Returns the number of waits whose session has ended. Anything but zero is a bug.
     #[must_use]
     pub fn waits_without_session(&self) -> usize {

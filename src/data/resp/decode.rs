@@ -254,40 +254,47 @@ impl Decoder {
 
     /// Consumes the buffered arguments of the current request.
     fn arguments(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
-        while self.missing > 0 {
-            let length = match self.bulk {
-                Some(length) => length,
-                None => match self.argument_header(buffer)? {
-                    Some(length) => length,
-                    None => return Ok(Step::NeedInput),
-                },
-            };
-            let with_crlf = length.saturating_add(2);
-            if buffer.len() < with_crlf {
-                if length >= LARGE_BULK && !self.has_own_buffer {
-                    *buffer = BytesMut::from(&buffer[..]);
-                    self.has_own_buffer = true;
-                }
-                return Ok(Step::NeedInput);
+        if self.has_own_buffer
+            && let Some(length) =
+                self.bulk.take_if(|length| buffer.len() >= length.saturating_add(2))
+        {
+            self.words.push(buffer.split_to(length).freeze());
+            buffer.advance(2);
+            if buffer.is_empty() {
+                // The empty buffer shares the value's allocation and would keep it alive.
+                *buffer = BytesMut::new();
             }
-            if std::mem::take(&mut self.has_own_buffer) {
-                self.words.push(buffer.split_to(length).freeze());
-                buffer.advance(2);
-                if buffer.is_empty() {
-                    // The empty buffer shares the value's allocation and would keep it alive.
-                    *buffer = BytesMut::new();
-                }
-            } else {
-                self.words.push(Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default()));
-                buffer.advance(with_crlf);
-            }
-            self.bulk = None;
-            self.missing = self.missing.saturating_sub(1);
+            (self.has_own_buffer, self.missing) = (false, self.missing.saturating_sub(1));
         }
-        Ok(Step::Request(std::mem::take(&mut self.words)))
+        let mut rest = &buffer[..];
+        let copied = self.copy_arguments(&mut rest);
+        buffer.advance(buffer.len() - rest.len());
+        copied?;
+        if self.missing == 0 {
+            return Ok(Step::Request(std::mem::take(&mut self.words)));
+        }
+        if self.bulk.is_some_and(|length| length >= LARGE_BULK) && !self.has_own_buffer {
+            *buffer = BytesMut::from(&buffer[..]);
+            self.has_own_buffer = true;
+        }
+        Ok(Step::NeedInput)
     }
 
-    fn argument_header(&mut self, buffer: &mut BytesMut) -> Result<Option<usize>, ProtocolError> {
+    /// Consumes the complete arguments at the start of `rest`, and the header of the next one.
+    fn copy_arguments(&mut self, rest: &mut &[u8]) -> Result<(), ProtocolError> {
+        while self.missing > 0 {
+            if self.bulk.is_none() {
+                self.bulk = self.argument_header(rest)?;
+            }
+            let Some(length) = self.bulk else { break };
+            let Some(with_crlf) = rest.split_off(..length.saturating_add(2)) else { break };
+            self.words.push(Bytes::copy_from_slice(with_crlf.get(..length).unwrap_or_default()));
+            (self.bulk, self.missing) = (None, self.missing.saturating_sub(1));
+        }
+        Ok(())
+    }
+
+    fn argument_header(&mut self, buffer: &mut &[u8]) -> Result<Option<usize>, ProtocolError> {
         let too_long = ProtocolError::BulkHeaderExceeded;
         let Some(end) = self.find_header_end(buffer, too_long)? else { return Ok(None) };
         match buffer.first() {
@@ -311,7 +318,6 @@ impl Decoder {
             return Err(ProtocolError::RequestExceeded { size: self.size, limit });
         }
         buffer.advance(end.saturating_add(2));
-        self.bulk = Some(length);
         Ok(Some(length))
     }
 
@@ -320,9 +326,10 @@ impl Decoder {
     }
 
     /// Returns the offset of the CR that ends the header, once the next byte has arrived too.
+    #[inline]
     fn find_header_end(
         &mut self,
-        buffer: &BytesMut,
+        buffer: &[u8],
         too_long: ProtocolError,
     ) -> Result<Option<usize>, ProtocolError> {
         let unscanned = buffer.get(self.scanned..).unwrap_or_default();

@@ -27,12 +27,14 @@ pub struct Encoder<'a> {
 
 impl<'a> Encoder<'a> {
     /// Creates an encoder that appends to `out`.
+    #[inline]
     pub const fn new(out: &'a mut BytesMut, version: Version) -> Self {
         Self { out, version }
     }
 
     /// Returns the current protocol version.
     #[must_use]
+    #[inline]
     pub const fn version(&self) -> Version {
         self.version
     }
@@ -189,12 +191,13 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    #[inline]
     fn length(&mut self, prefix: u8, length: usize) {
         self.header(prefix, i64::try_from(length).unwrap_or(i64::MAX));
     }
 
     /// Writes a header line. Small numbers take a fast path with fixed-size copies.
-    #[inline]
+    #[inline(always)]
     fn header(&mut self, prefix: u8, number: i64) {
         let Ok(small) = u8::try_from(number) else { return self.long_header(prefix, number) };
         let (a, b, c) = (b'0' | (small / 100), b'0' | (small / 10 % 10), b'0' | (small % 10));

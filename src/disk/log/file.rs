@@ -51,12 +51,18 @@ pub struct Encoder {
 
 impl Encoder {
     fn put_piece(&mut self, kind: u8, bytes: &[u8], out: &mut BytesMut) {
-        let length = u32::try_from(bytes.len()).expect("a chunk is far below 4 GiB");
         out.reserve(PIECE_HEADER_LEN.saturating_add(bytes.len()));
-        out.put_u8(kind);
-        out.put_u32_le(length);
-        out.put_u32_le(checksum(self.pieces, kind, bytes));
-        out.put_slice(bytes);
+        self.put_piece_with(kind, out, |out| out.put_slice(bytes));
+    }
+
+    fn put_piece_with(&mut self, kind: u8, out: &mut BytesMut, append: impl FnOnce(&mut BytesMut)) {
+        let start = out.len();
+        out.put_bytes(0, PIECE_HEADER_LEN);
+        append(out);
+        let (mut header, bytes) = out[start..].split_at_mut(PIECE_HEADER_LEN);
+        header.put_u8(kind);
+        header.put_u32_le(u32::try_from(bytes.len()).expect("a chunk is far below 4 GiB"));
+        header.put_u32_le(checksum(self.pieces, kind, bytes));
         self.pieces = self.pieces.saturating_add(1);
     }
 
@@ -76,6 +82,14 @@ impl Encoder {
     pub fn chunk(&mut self, chunk: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
         self.put_piece(CHUNK, chunk, &mut out);
+        out.freeze()
+    }
+
+    /// Like [`Self::chunk`], for the bytes that `append` adds to a buffer. Saves their copy.
+    #[must_use]
+    pub fn chunk_with(&mut self, append: impl FnOnce(&mut BytesMut)) -> Bytes {
+        let mut out = BytesMut::with_capacity(256);
+        self.put_piece_with(CHUNK, &mut out, append);
         out.freeze()
     }
 

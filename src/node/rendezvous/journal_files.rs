@@ -188,7 +188,7 @@ impl JournalWriter {
     }
 
     pub(super) fn push_entry(&mut self, index: u64, entry: &Entry) {
-        let chunk = self.encoder.chunk(&codec::encode(&(index, entry)));
+        let chunk = self.encoder.chunk_with(|out| codec::encode_into(&(index, entry), out));
         self.bytes = self.bytes.saturating_add(chunk.len() as u64);
         self.backlog.push_back(Pending::Entry(chunk));
     }

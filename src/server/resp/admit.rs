@@ -90,9 +90,7 @@ impl Connection {
         if !matches!(route, Route::Keyspace(_)) {
             return None;
         }
-        Command::check_keys(words, self.shared.backend.key_max())
-            .err()
-            .map(|error| error.to_string())
+        Command::check_keys(words, self.key_max).err().map(|error| error.to_string())
     }
 
     pub(super) fn should_queue(&self, route: Route) -> bool {

@@ -24,6 +24,7 @@ pub(super) struct CommandBatch {
     pub(super) bytes: usize,
     /// Number of requests that are in `BULK_READS`.
     bulk_reads: usize,
+    expected_len: usize,
 }
 
 /// Commands whose replies grow with the size of a collection. String reads are not listed, because
@@ -127,7 +128,24 @@ impl ReceiverCounts {
 }
 
 impl CommandBatch {
+    /// Takes the contents. The next batch has the same `command`, and is probably as long.
+    pub(super) fn take(&mut self) -> Self {
+        let (command, expected_len) = (self.command, self.slots.len());
+        std::mem::replace(self, Self { command, expected_len, ..Self::default() })
+    }
+
+    /// Allocates for the expected number of requests and an ACL guard, unless there are some already.
+    pub(super) fn reserve_requests(&mut self) {
+        if self.requests.is_empty() {
+            self.requests.reserve_exact(self.expected_len + 1);
+            self.admitted.reserve_exact(self.expected_len.max(1));
+        }
+    }
+
     pub(super) fn push(&mut self, source: ReplySource, is_silent: bool) {
+        if self.slots.is_empty() {
+            self.slots.reserve_exact(self.expected_len);
+        }
         self.slots.push(ReplySlot { source, is_silent, command: self.command });
     }
 
@@ -160,6 +178,9 @@ impl CommandBatch {
     pub(super) fn push_draft(&mut self, draft: Draft, is_silent: bool) {
         let size = draft.channel.len().saturating_add(draft.payload.len());
         self.bytes = self.bytes.saturating_add(size);
+        if self.drafts.is_empty() {
+            self.drafts.reserve_exact(self.expected_len);
+        }
         self.drafts.push(draft);
         self.push(ReplySource::Published, is_silent);
     }

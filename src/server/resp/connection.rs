@@ -39,6 +39,8 @@ pub(super) struct Connection {
     pub(super) database: u8,
     pub(super) is_authenticated: bool,
     pub(super) login: Login,
+    /// The limit `cluster.key_max`, as of when the buffered requests began to run.
+    pub(super) key_max: usize,
     pub(super) reply_mode: ReplyMode,
     /// Whether to close the connection once `out` is flushed.
     pub(super) is_closing: bool,
@@ -79,6 +81,7 @@ impl Connection {
     pub(super) fn new(shared: Arc<Shared>, handle: Arc<ClientHandle>, client: Client) -> Self {
         let binder = Binder::new(shared.patterns.clone(), client);
         let (login, is_authenticated) = Login::new(&shared);
+        let key_max = shared.backend.key_max();
         let output_max = shared.config.output_max.as_u64();
         let proxy = shared.bridge.as_ref().map(|bridge| Box::new(bridge.proxy(output_max)));
         Self {
@@ -90,6 +93,7 @@ impl Connection {
             database: 0,
             is_authenticated,
             login,
+            key_max,
             reply_mode: ReplyMode::On,
             is_closing: false,
             has_read_config: false,

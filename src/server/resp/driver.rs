@@ -50,6 +50,9 @@ const OFFLOAD_WORDS_MIN: usize = 8 * 1024;
 /// Target number of subscriber deliveries per chunk of published messages.
 const DELIVERIES_PER_CHUNK: usize = 16 * 1024;
 
+/// A pipeline publishes once it has so many messages, which take about one time slice to read.
+const PUBLISH_AHEAD_LEN: usize = 256;
+
 /// Maximum number of socket reads while subscriptions await their confirmation, or messages their
 /// counts. Bounded, because the connection attends to nothing else meanwhile.
 const READS_AHEAD_MAX: usize = 64;
@@ -141,7 +144,7 @@ impl Driver {
         let reason = tokio::select! {
             biased;
             Err(reason) = self.serve() => reason,
-            () = handle.closing.overdue() => CloseReason::Killed,
+            () = task::when_woken(handle.closing.overdue()) => CloseReason::Killed,
         };
         let reason = self.answer_last(reason).await;
         self.connection.unsubscribe_all().await;
@@ -173,6 +176,7 @@ impl Driver {
     /// any reply as proof that it has every message published before its request.
     pub(super) async fn process(&mut self) -> Result<(), CloseReason> {
         self.push_pending()?;
+        self.connection.key_max = self.connection.shared.backend.key_max();
         let mut reads_ahead = 0;
         loop {
             match self.next_request() {
@@ -383,6 +387,7 @@ impl Driver {
             return Box::pin(self.block(operation, admitted.words, verbatim, is_silent)).await;
         }
         self.batch.verbatim.extend(verbatim);
+        self.batch.reserve_requests();
         self.batch.admitted.push(admitted);
         self.batch.push_operation(name, operation, bytes, is_silent);
         self.flush_if_full().await
@@ -428,6 +433,9 @@ impl Driver {
         let draft =
             Draft { kind, channel: std::mem::take(channel), payload: std::mem::take(payload) };
         self.batch.push_draft(draft, is_silent);
+        if self.batch.drafts.len() >= PUBLISH_AHEAD_LEN && self.is_publishing() {
+            Box::pin(self.publish_ahead()).await;
+        }
         self.flush_if_full().await
     }
 
@@ -505,7 +513,7 @@ impl Driver {
         let has_bulk_reads = self.batch.has_bulk_reads();
         let mut size = 0usize;
         let CommandBatch { drafts, requests, admitted, verbatim, slots, command: latest, .. } =
-            std::mem::take(&mut self.batch);
+            self.batch.take();
         let is_write = !drafts.is_empty() || requests.iter().any(Request::is_write);
         self.connection.handle.closing.set_writing(is_write);
         let mut per_request = Duration::ZERO;

@@ -12,7 +12,7 @@ use super::reply::{self, CHUNK_BYTES, ReplyEncoder};
 use super::time_slice::TimeSlice;
 
 /// Replies of at least this size are encoded lazily.
-pub(super) const LARGE_REPLY_BYTES: usize = 64 * 1024;
+pub(super) const LARGE_REPLY_BYTES: usize = 128 * 1024;
 /// Empty buffers larger than this are freed.
 const IDLE_BUFFER_MAX: usize = 64 * 1024;
 
@@ -49,6 +49,7 @@ impl Output {
 
     pub(super) fn add(&mut self, reply: Reply, size: usize, version: Version) {
         if size < LARGE_REPLY_BYTES {
+            self.tail.reserve(size);
             return reply::write(&reply, &mut self.encoder(version));
         }
         if !self.tail.is_empty() {

@@ -4,12 +4,13 @@
 //! `GET` would overtake an earlier `SET` whose reply is still due, which it cannot do in Redis.
 //! Reads of other keys do not wait, except for the few whose hash is the same.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use quorate_data::command::table::keys_of;
+use hashbrown::DefaultHashBuilder;
+use quorate_data::command::table::for_each_key;
 use tokio::sync::Notify;
 
 const BUCKETS: usize = 8 * 1024;
@@ -20,7 +21,7 @@ const WRITES_TO_ALL: [&[u8]; 3] = [b"flushall", b"flushdb", b"swapdb"];
 /// The writes that one port has given to its node, numbered from 1. They end in that order.
 #[derive(Debug)]
 pub(super) struct PendingWrites {
-    hasher: RandomState,
+    hasher: DefaultHashBuilder,
     /// The last write to any key with this hash.
     last_by_key: Vec<AtomicU64>,
     last_to_all: AtomicU64,
@@ -38,7 +39,7 @@ pub(super) struct PendingWrite {
 impl PendingWrites {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
-            hasher: RandomState::new(),
+            hasher: DefaultHashBuilder::default(),
             last_by_key: std::iter::repeat_with(AtomicU64::default).take(BUCKETS).collect(),
             last_to_all: AtomicU64::new(0),
             last: AtomicU64::new(0),
@@ -61,9 +62,11 @@ impl PendingWrites {
             if WRITES_TO_ALL.iter().any(is_named) {
                 self.last_to_all.fetch_max(number, Ordering::AcqRel);
             }
-            for bucket in keys_of(words).iter().filter_map(|key| self.bucket(key)) {
-                bucket.fetch_max(number, Ordering::AcqRel);
-            }
+            for_each_key(words, |key| {
+                if let Some(bucket) = self.bucket(key) {
+                    bucket.fetch_max(number, Ordering::AcqRel);
+                }
+            });
         }
         Some(PendingWrite { writes: Arc::clone(self), number })
     }
@@ -76,9 +79,11 @@ impl PendingWrites {
             return None;
         }
         let last_for = |words: &[Bytes]| {
-            let keys = keys_of(words);
-            let buckets = keys.iter().filter_map(|key| self.bucket(key));
-            buckets.map(|bucket| bucket.load(Ordering::Acquire)).max().unwrap_or(last)
+            let mut latest = None;
+            for_each_key(words, |key| {
+                latest = latest.max(self.bucket(key).map(|bucket| bucket.load(Ordering::Acquire)));
+            });
+            latest.unwrap_or(last)
         };
         let number = reads.map(last_for).max()?.max(self.last_to_all.load(Ordering::Acquire));
         (!self.has_ended(number)).then_some(number)

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::batch::{CommandBatch, ReceiverCounts, ReplySlot};
 use super::driver::{CloseReason, Driver};
+use super::time_slice::TimeSlice;
 
 /// Reading pauses while this many bytes await their counts, so a slow node slows the publisher.
 const UNCOUNTED_BYTES_MAX: usize = 64 * 1024;
@@ -85,13 +86,20 @@ impl Driver {
         if self.connection.handle.is_killed() { Err(CloseReason::Killed) } else { Ok(()) }
     }
 
+    /// Publishes the first messages of a long pipeline, and lets them leave. Their receivers then
+    /// work while this connection reads the rest.
+    pub(super) async fn publish_ahead(&mut self) {
+        self.publish_batch().await;
+        tokio::task::yield_now().await;
+        self.connection.budget = TimeSlice::default();
+    }
+
     async fn publish_batch(&mut self) {
         if self.batch.is_empty() || self.check_open().is_err() {
             return;
         }
-        let CommandBatch { drafts, slots, bytes, command, .. } = std::mem::take(&mut self.batch);
+        let CommandBatch { drafts, slots, bytes, .. } = self.batch.take();
         debug_assert_eq!(drafts.len(), slots.len(), "the batch holds only messages");
-        self.batch.command = command;
         self.connection.handle.closing.set_writing(true);
         let counts = self.publish_all(drafts).await;
         self.uncounted.0.push_back(Published { slots, counts, bytes });

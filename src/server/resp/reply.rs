@@ -23,7 +23,8 @@ pub(super) fn write(reply: &Reply, to: &mut Encoder<'_>) {
         if is_paired && at % 2 == 0 {
             to.array(2);
         }
-        write(item, to);
+        // Most elements are strings, and need no call.
+        if let Reply::Bulk(bytes) = item { to.bulk(bytes) } else { write(item, to) }
     }
 }
 
@@ -117,12 +118,14 @@ impl ReplyEncoder {
             if items.is_paired && left % 2 == 0 {
                 to.array(2);
             }
-            if let Reply::Bulk(value) = &reply
-                && value.len() >= ZERO_COPY_MIN
-            {
+            if let Reply::Bulk(value) = reply {
+                if value.len() < ZERO_COPY_MIN {
+                    to.bulk(&value);
+                    continue;
+                }
                 to.bulk_header(value.len());
                 self.is_value_open = true;
-                return Some(value.clone());
+                return Some(value);
             }
             write_head(&reply, &mut to);
             let is_paired = is_paired(&reply, version);

@@ -20,8 +20,10 @@ use super::ticket_queue::TicketHolder;
 const READ_MIN: usize = 4 * 1024;
 /// Read size after a read of at least the default size, so that a pipeline stays one batch.
 const READ_MAX: usize = 64 * 1024;
-/// Maximum bytes per socket write.
-const WRITE_MAX: usize = 64 * 1024;
+/// Maximum bytes per socket write, which then takes a fraction of a millisecond.
+const WRITE_MAX: usize = 512 * 1024;
+/// After so many bytes, no further chunk is encoded and written in the same call.
+const WRITE_GOAL: usize = 64 * 1024;
 
 /// How long to keep buffers that have grown beyond [`READ_MIN`].
 const SHRINK_DELAY: Duration = Duration::from_secs(1);
@@ -71,7 +73,7 @@ impl Wire {
     pub(super) fn write(&mut self, out: &mut Output) -> Result<usize, CloseReason> {
         self.schedule_shrink(out.len());
         let mut written = 0usize;
-        while written < WRITE_MAX {
+        while written < WRITE_GOAL {
             let chunk = out.chunk();
             let chunk = chunk.get(..WRITE_MAX).unwrap_or(chunk);
             if chunk.is_empty() {

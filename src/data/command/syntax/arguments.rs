@@ -8,6 +8,15 @@ pub use quorate_base::codec::parse_integer;
 
 use crate::command::reply::Error;
 
+/// From this length on, a command shares an argument with its request.
+const SHARED_LEN_MIN: usize = 512;
+
+/// Sharing a word allocates its reference count, and the log would keep both allocations. So a short
+/// word is cheaper to copy.
+fn owned(word: &Bytes) -> Bytes {
+    if word.len() < SHARED_LEN_MIN { Bytes::copy_from_slice(word) } else { word.clone() }
+}
+
 /// A cursor over the arguments of a request, excluding the command name.
 #[derive(Clone, Debug)]
 pub struct Arguments<'a> {
@@ -51,9 +60,11 @@ impl<'a> Arguments<'a> {
     /// # Errors
     /// Returns [`Error::WrongArity`] if no arguments remain.
     pub fn take(&mut self) -> Result<Bytes, Error> {
-        let (first, rest) = self.rest.split_first().ok_or_else(|| self.wrong_arity())?;
-        self.rest = rest;
-        Ok(first.clone())
+        self.word().map(owned)
+    }
+
+    fn word(&mut self) -> Result<&'a Bytes, Error> {
+        self.rest.split_off_first().ok_or_else(|| self.wrong_arity())
     }
 
     /// Takes the next argument as an integer.
@@ -61,12 +72,12 @@ impl<'a> Arguments<'a> {
     /// # Errors
     /// Returns [`Error::NotInteger`], or [`Error::WrongArity`] if no arguments remain.
     pub fn integer(&mut self) -> Result<i64, Error> {
-        parse_integer(&self.take()?).ok_or(Error::NotInteger)
+        parse_integer(self.word()?).ok_or(Error::NotInteger)
     }
 
     /// Takes the next argument as a non-negative integer, or fails with `invalid`.
     pub(crate) fn unsigned(&mut self, invalid: Error) -> Result<u64, Error> {
-        parse_integer(&self.take()?).and_then(|number| u64::try_from(number).ok()).ok_or(invalid)
+        parse_integer(self.word()?).and_then(|number| u64::try_from(number).ok()).ok_or(invalid)
     }
 
     /// If the next argument equals `keyword`, ignoring case, consumes it and returns `true`.
@@ -97,7 +108,7 @@ impl<'a> Arguments<'a> {
     /// Takes all remaining arguments.
     #[must_use]
     pub fn remaining(&mut self) -> Vec<Bytes> {
-        std::mem::take(&mut self.rest).to_vec()
+        std::mem::take(&mut self.rest).iter().map(owned).collect()
     }
 
     /// Takes a `numkeys` argument, followed by that many keys.
@@ -105,12 +116,12 @@ impl<'a> Arguments<'a> {
     /// # Errors
     /// Fails if `numkeys` is not a positive integer, or with `too_many` if fewer keys remain.
     pub fn counted_keys(&mut self, too_many: Error) -> Result<Vec<Bytes>, Error> {
-        let count = parse_integer(&self.take()?).filter(|count| *count > 0);
+        let count = parse_integer(self.word()?).filter(|count| *count > 0);
         let count = count.ok_or(Error::text("ERR numkeys should be greater than 0"))?;
         let split = usize::try_from(count).ok().and_then(|count| self.rest.split_at_checked(count));
         let (keys, rest) = split.ok_or(too_many)?;
         self.rest = rest;
-        Ok(keys.to_vec())
+        Ok(keys.iter().map(owned).collect())
     }
 
     /// Takes all remaining arguments as pairs.
@@ -122,7 +133,7 @@ impl<'a> Arguments<'a> {
         if !odd.is_empty() || pairs.is_empty() {
             return Err(self.wrong_arity());
         }
-        Ok(pairs.iter().map(|[key, value]| (key.clone(), value.clone())).collect())
+        Ok(pairs.iter().map(|[key, value]| (owned(key), owned(value))).collect())
     }
 
     /// Checks that all arguments were consumed.

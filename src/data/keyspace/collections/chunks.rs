@@ -74,6 +74,7 @@ impl<T: Clone, const LEN: usize> Chunks<T, LEN> {
         }
     }
 
+    #[inline]
     pub(crate) fn get(&self, pos: usize) -> Option<&T> {
         match self {
             Self::One(chunk) => chunk.get(pos),

@@ -28,6 +28,7 @@ impl<'a> Element<'a> {
 
     /// Like [`Self::bytes`], but shares `buffer` instead of copying from it. That is faster for a
     /// reply with most of a packed collection. `buffer` must be that of the element's collection.
+    #[inline]
     pub(crate) fn bytes_in(self, buffer: Option<&Bytes>) -> Bytes {
         match (self, buffer) {
             (Self::Packed(bytes), Some(buffer)) => buffer.slice_ref(bytes),

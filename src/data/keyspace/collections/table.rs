@@ -23,7 +23,7 @@ const LINEAR_SEARCH_MAX: usize = 16;
 pub(crate) struct Table<V, K = Bytes, const LEN: usize = CHUNK_LEN> {
     entries: Chunks<(K, V), LEN>,
     /// `None` while the table is small.
-    index: Option<Box<Index>>,
+    index: Option<Index>,
     key_bytes: usize,
 }
 
@@ -89,7 +89,7 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>, const LEN: usize> Table<V, K, LE
             index.rebalance(pos + 1);
         } else if pos >= LINEAR_SEARCH_MAX {
             let hashes: Vec<_> = self.iter().map(|(key, _)| KeyHash::of(key)).collect();
-            self.index = Some(Box::new(Index::from_hashes(hashes.into_iter())));
+            self.index = Some(Index::from_hashes(hashes.into_iter()));
         }
         None
     }

@@ -126,9 +126,14 @@ impl<'a> Reader<'a> {
     fn hash_all(&self, key: &[u8]) -> Result<LazyReply, Error> {
         let (hash, clocks) = self.hash_snapshot(key)?;
         let buffer = hash.buffer();
+        let mut next_value = None;
         let items = (0..hash.len().saturating_mul(2)).map(move |index| {
+            if index % 2 == 1 {
+                return next_value.take().map(Reply::Bulk);
+            }
             let (field, value) = hash.live_at(index / 2, clocks)?;
-            Some(Reply::Bulk(if index % 2 == 0 { field } else { value }.bytes_in(buffer.as_ref())))
+            next_value = Some(value.bytes_in(buffer.as_ref()));
+            Some(Reply::Bulk(field.bytes_in(buffer.as_ref())))
         });
         Ok(LazyReply::new(Reply::Map, items))
     }

@@ -94,6 +94,10 @@ impl Key {
 }
 
 impl Backlog {
+    pub(crate) fn reserve_strict(&mut self, count: usize) {
+        self.strict.reserve(count);
+    }
+
     /// Appends a message that is never dropped.
     pub(crate) fn push_strict(&mut self, queued: QueuedMessage) {
         let entry = self.add_entry(queued);

@@ -152,6 +152,9 @@ impl Queue {
         let mut inner = self.inner.lock();
         // No wakeup is needed if messages are already queued and this push cannot change the head.
         let is_notified = policy == Policy::Disconnect && inner.backlog.is_strict();
+        if policy == Policy::Disconnect && inner.end.is_none() {
+            inner.backlog.reserve_strict(messages.size_hint().0);
+        }
         for message in messages {
             let queued = QueuedMessage { due: self.gate.due(message.position), message };
             report(match policy {
