@@ -45,6 +45,8 @@ pub(super) struct TestNode {
     pub(super) consensus: Consensus,
     pub(super) transport: Transport,
     pub(super) candidate: Candidate,
+    /// How far the node's wall clock is set ahead.
+    pub(super) skew: watch::Sender<Duration>,
 }
 
 pub(super) fn address(number: u8) -> SocketAddr {
@@ -130,13 +132,16 @@ async fn start_as(
             .await
             .unwrap();
     let placement = Placement { host: host.to_owned(), ..Placement::new(name, address(number)) };
+    let (skew, ahead) = watch::channel(Duration::ZERO);
+    let exact = Clock::simulated(Timestamp::from_millis(1_000_000));
+    let clock = Clock::new(move || exact.now().saturating_add(*ahead.borrow()));
     let parts = Parts {
         config,
         store,
         placement: placement.clone(),
         transport: transport.clone(),
         submission_max: 16 << 20,
-        clock: Clock::simulated(Timestamp::from_millis(1_000_000)),
+        clock,
         rng_seed: [number; 32],
         host: locks.hold(id, is_durable).unwrap(),
         witness: None,
@@ -150,7 +155,7 @@ async fn start_as(
         }
     });
     let candidate = Candidate { node: id, placement, formation: None, is_forming: true };
-    TestNode { consensus, transport, candidate }
+    TestNode { consensus, transport, candidate, skew }
 }
 
 /// Waits until `ready` holds.
@@ -274,6 +279,25 @@ async fn writes_survive_the_death_of_the_leader() {
     network.heal();
     // The old leader's session has ended meanwhile; it opens another by itself.
     assert_eq!(write(dead[0], "c", "1").await, Ok(vec![Reply::Integer(1)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_does_not_trust_its_own_clock_while_the_other_voters_are_silent() {
+    let network = MemoryNetwork::new(1);
+    let nodes = scripts::three_voters(&network).await;
+    let leader = nodes.iter().find(lease::leads).unwrap();
+    write(leader, "f", "before").await.unwrap();
+    let offset = || leader.consensus.with_state(|state| state.offset()).unwrap();
+    let before = offset();
+    network.isolate(leader.candidate.placement.address);
+    leader.skew.send_replace(Duration::from_hours(8));
+    let heal = async {
+        // The leader waits 200 ms for a clock, and an election takes longer than this.
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        network.heal();
+    };
+    tokio::join!(write(leader, "f", "after"), heal).0.unwrap();
+    assert!(offset().distance(before) < Duration::from_secs(1));
 }
 
 #[tokio::test(start_paused = true)]

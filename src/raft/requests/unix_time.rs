@@ -6,8 +6,8 @@
 //!
 //! The leader compares the two times at each batch, at each read, and every `POLL_INTERVAL`. It
 //! ignores a difference of up to 5 ms, and corrects one of up to 1 s by itself. For a larger one,
-//! it logs the time that most voters have. So absolute deadlines assume that most voters have the
-//! right time.
+//! it logs the time that most voters have, and refuses writes until a majority has told it. So
+//! absolute deadlines assume that most voters have the right time.
 //!
 //! If Unix time is set forward, the keys whose absolute deadline it passes expire at once, as in
 //! Redis. If it is set back, no expired key returns.
@@ -79,17 +79,19 @@ fn majority_offset(
 
 impl Requests {
     /// On the leader, logs a new Unix time offset if the wall clock has changed. Cheap otherwise.
-    pub async fn sync_unix_time(&self) {
+    /// Returns `false` if the time is in doubt, because too few voters have told theirs.
+    pub async fn sync_unix_time(&self) -> bool {
         if self.replica.state.time.drift() == Drift::None || !self.replica.is_leader() {
-            return;
+            return true;
         }
         // Concurrent callers wait here, so they share one update and are stamped after it.
         let _guard = self.replica.state.time.update_lock.lock().await;
         match self.replica.state.time.drift() {
             Drift::None => {}
             Drift::Small(offset) => self.propose_unix_time(offset).boxed().await,
-            Drift::Large(local) => self.agree_on_unix_time(local).boxed().await,
+            Drift::Large(local) => return self.agree_on_unix_time(local).boxed().await,
         }
+        true
     }
 
     async fn compare_clocks(&self) {
@@ -99,9 +101,13 @@ impl Requests {
         }
     }
 
-    async fn agree_on_unix_time(&self, local: UnixOffset) {
+    /// Returns `false`, and keeps the time in the log, unless a majority of the voters tells theirs.
+    async fn agree_on_unix_time(&self, local: UnixOffset) -> bool {
         let others = self.clocks_of_voters().await;
         let logged = self.replica.state.with(quorate_data::keyspace::Keyspace::offset);
+        if logged.is_some() && others.len() < self.replica.voters().len() / 2 {
+            return false;
+        }
         let agreed = majority_offset(local, logged, &others);
         if self.replica.state.time.record_skew(local, agreed) {
             let off = local.distance(agreed);
@@ -113,6 +119,7 @@ impl Requests {
         if logged.is_none_or(|logged| logged.distance(agreed) > DRIFT_TOLERANCE) {
             self.propose_unix_time(agreed).await;
         }
+        true
     }
 
     async fn propose_unix_time(&self, offset: UnixOffset) {
