@@ -51,7 +51,11 @@ fn log_decision(shared: &Voters, decision: &Decision) {
 }
 
 pub(crate) async fn run(shared: Arc<Voters>) {
+    let open_locks = Arc::default();
+    *shared.open_locks.lock() = Arc::downgrade(&open_locks);
     loop {
+        let members = shared.replica.membership();
+        open_locks.lock().retain(&|node| members.get_node(&node).is_some());
         let pause = run_step(&shared).await;
         let pause = if pause < timeouts::POLL_INTERVAL {
             tokio::time::sleep(pause)

@@ -1,12 +1,12 @@
 //! The state shared by the tasks that choose the Raft voters and that let a node leave gracefully.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_base::ids::NodeId;
-use quorate_disk::locks::Evidence;
+use quorate_disk::locks::{Evidence, OpenLocks};
 use quorate_raft::observers::shared::Observers;
 use quorate_raft::replica::shared::Replica;
 use quorate_raft::requests::shared::Requests;
@@ -25,6 +25,8 @@ pub(crate) struct Voters {
     /// `None` until this node begins to leave.
     pub(super) departure: Mutex<Option<Departure>>,
     pub(crate) hand_over_hook: OnceLock<HandOverHook>,
+    /// The manager owns these, so that the files close when it ends.
+    pub(super) open_locks: Mutex<Weak<Mutex<OpenLocks>>>,
 }
 
 impl Voters {
@@ -36,6 +38,7 @@ impl Voters {
             tracker: VoterTracker::default(),
             departure: Mutex::new(None),
             hand_over_hook: OnceLock::new(),
+            open_locks: Mutex::default(),
         }
     }
 
@@ -65,7 +68,8 @@ impl Voters {
     /// Returns `true` if `node` is proven dead and cannot return, so it can be replaced
     /// immediately.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
-        let evidence = self.replica.links.host.evidence(node);
+        let open_locks = self.open_locks.lock().upgrade().unwrap_or_default();
+        let evidence = open_locks.lock().evidence(&self.replica.links.host, node);
         evidence == Evidence::Dead { is_durable: false } || self.tracker.is_reported_dead(node)
     }
 
