@@ -368,8 +368,8 @@ impl Consensus {
     /// Returns a handle that tracks how much of the log this node has applied.
     #[must_use]
     pub fn progress(&self) -> Progress {
-        let State { pending, .. } = &*self.shared.replica.state;
-        Progress::new(self.shared.replica.state.applied(), pending.written.clone())
+        let state = &self.shared.replica.state;
+        Progress::new(state.applied(), state.pending.written.clone(), state.interest.clone())
     }
 
     /// The live sessions, as this node has applied them.

@@ -12,7 +12,6 @@ use quorate_data::command::{Operation, Reply, Request};
 use quorate_data::keyspace::follow::{Contents, FollowedKey};
 use quorate_data::keyspace::{Answer, ELEMENTS_MAX, KeyStats, Seen, too_many_elements};
 use quorate_raft::error::Error;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::{ChangeQueue, Consensus, StreamWait};
@@ -75,9 +74,10 @@ impl Consensus {
         self.submit_by(vec![no_op], deadline).await.map(drop)
     }
 
-    /// Returns a channel with the index of the last entry that this node has applied.
-    pub fn watch_applied(&self) -> watch::Receiver<u64> {
-        self.shared.replica.state.applied()
+    /// Asks the leader to send entries to this node promptly for a while, because another node
+    /// waits until it has applied them.
+    pub fn note_interest(&self) {
+        self.shared.replica.state.interest.note();
     }
 
     /// Returns `true` if any of `keys` has expired by `at` but is not yet removed.

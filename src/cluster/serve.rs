@@ -13,12 +13,15 @@ use futures_util::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use quorate_base::codec;
 use quorate_base::ids::FormationId;
+use quorate_data::command::Level;
 use quorate_net::transport::{Class, Inbound, serve_calls};
 use quorate_raft::observers::intake::Intake;
 use quorate_raft::observers::relay;
 use quorate_raft::replica::feed_wire::LIGHT_GROUP;
 use quorate_raft::replica::raft::Types;
-use quorate_raft::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
+use quorate_raft::replica::wire::{
+    Answer, COMMIT_NEXT, Call, MAY_LAG, SnapshotDone, SnapshotHeader,
+};
 use quorate_raft::requests::{propose, read_index};
 use tokio::sync::mpsc;
 
@@ -257,13 +260,16 @@ async fn serve_append(
     });
     let raft = shared.replica.raft();
     let mut results = Box::pin(raft.stream_append(Box::pin(requests)));
+    let mut frames = Vec::new();
     while let Some(Ok(result)) = results.next().await {
         if result.is_ok() {
             shared.observers.contact.record_direct(|| shared.replica.log.vote());
         }
         // The wire has no room for the engine's hint about a conflict.
         let result: StreamAppendResult<Types> = result.map_err(Into::into);
-        sender.send(codec::encode(&result)).await?;
+        frames.extend(may_lag(shared).then_some(MAY_LAG));
+        frames.push(codec::encode(&result));
+        sender.send_all(&mut frames).await?;
         // Commit only after the append has succeeded: the engine trusts `leader_commit` even in a
         // request that it rejects.
         if let (Ok(Some(vote)), Ok(last)) = (commits.try_recv(), &result) {
@@ -277,6 +283,15 @@ async fn serve_append(
     }
     sender.finish();
     Ok(())
+}
+
+/// Returns `true` if the leader may send entries to this follower a few milliseconds late.
+fn may_lag(shared: &Recovery) -> bool {
+    let replica = &shared.replica;
+    replica.state.level() >= Level::V0_9
+        && replica.local.policy.continue_after.is_none()
+        && shared.observers.followers.active_count() == 0
+        && !replica.state.has_listeners()
 }
 
 async fn serve_snapshot(

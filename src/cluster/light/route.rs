@@ -49,7 +49,7 @@ pub(crate) async fn run(shared: Arc<Light>) {
         shared.route.send_replace(Some((purpose.formation, outbox)));
         let send = async {
             if leader == replica.node {
-                return propose::run(&shared.requests, &mut inbox).await;
+                return propose::run(&shared.requests, replica.node, &mut inbox).await;
             }
             writer::forward(
                 &shared.requests,

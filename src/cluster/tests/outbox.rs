@@ -2,10 +2,12 @@
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
+use quorate_base::codec;
 use quorate_data::command::Entry;
 use quorate_raft::replica::outbox::Outbox;
 use quorate_raft::replica::raft::{LogEntry, LogId, Proposal, Types, Vote};
 use quorate_raft::replica::wire::COMMIT_NEXT;
+use quorate_raft::requests::read_index;
 
 use super::lease::{group, leads};
 use super::*;
@@ -127,4 +129,66 @@ async fn a_follower_commits_early_if_that_delays_no_read_of_the_leader() {
         let request = fixture.request(1001, origin, 1);
         assert_eq!(fixture.needed.frames(&request)[0] == COMMIT_NEXT, commits);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sparse_entries_are_batched_only_for_a_follower_that_may_lag() {
+    for (may_lag, sent) in [(false, &[1001][..]), (true, &[])] {
+        let mut fixture = Fixture::new().await;
+        fixture.spare.may_lag = may_lag;
+        tokio::time::advance(Duration::from_millis(5)).await;
+        assert_eq!(fixture.put(1001, LEADER, 1), sent);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_hurries_only_the_stream_of_its_own_node() {
+    for (reader, sent) in [(NEEDED, &[][..]), (SPARE, &[1002])] {
+        let mut fixture = Fixture::new().await;
+        let requests = &fixture.nodes[LEADER].consensus.shared.requests;
+        let reader = fixture.nodes[reader].candidate.node;
+        read_index::answer(requests, reader, Some(fixture.vote)).await;
+        // The answer may have taken time, so this begins another burst.
+        fixture.put(1001, LEADER, 1);
+        assert_eq!(fixture.put(1002, LEADER, 1), sent);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_share_the_frame_of_a_large_request_only_if_it_is_the_same() {
+    let mut fixture = Fixture::new().await;
+    let request = fixture.request(1001, LEADER, 100_000);
+    let other = AppendEntriesRequest { leader_commit: None, ..request.clone() };
+    let first = fixture.needed.frames(&request).pop().unwrap();
+    let second = fixture.spare.frames(&request).pop().unwrap();
+    assert_eq!((first.as_ptr(), &first), (second.as_ptr(), &codec::encode(&request)));
+    assert_eq!(fixture.spare.frames(&other).pop().unwrap(), codec::encode(&other));
+}
+
+/// Returns the highest number of entries that a follower lacked when a write had ended.
+async fn lag_under_steady_writes(nodes: &[TestNode]) -> u64 {
+    let mut lag = 0;
+    for round in 0..100 {
+        write(&nodes[LEADER], "f", "v").await.unwrap();
+        let last = |node: &TestNode| node.consensus.shared.replica.log.last_index();
+        let slowest = nodes.iter().map(last).min().unwrap();
+        // At first, the followers have not reported their listeners yet.
+        lag = if round < 50 { 0 } else { lag.max(last(&nodes[LEADER]) - slowest) };
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    lag
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_lags_only_while_none_of_its_clients_listens() {
+    let mut nodes = group(&MemoryNetwork::new(1)).await;
+    nodes.sort_by_key(|node| !leads(&node));
+    let upgrade = Command::parse(&[Bytes::from("QUORATE.UPGRADE")]).unwrap();
+    scripts::submit(&nodes[LEADER], Request::One(Operation::new(0, upgrade))).await;
+    assert!(lag_under_steady_writes(&nodes).await > 1);
+    let listen = |node: &TestNode| {
+        node.consensus.shared.replica.state.readers.wait(0, [Bytes::from("events")].into_iter())
+    };
+    let _readers: Vec<_> = nodes.iter().map(listen).collect();
+    assert!(lag_under_steady_writes(&nodes).await <= 1);
 }

@@ -195,9 +195,9 @@ impl MatchRoom {
         deadline: Instant,
     ) -> Result<Result<Row, Freshness>, Error> {
         let give_up = Instant::now() + lock.patience().min((deadline - Instant::now()) / 2);
-        let mut applied = node.consensus().watch_applied();
+        let progress = node.consensus().progress();
         while Instant::now() < give_up {
-            applied.mark_unchanged();
+            let applied = progress.applied();
             let is_current = !self.may_be_stale(node);
             let mut row = self.find_local(node).await;
             if is_current && row.is_some() {
@@ -209,7 +209,7 @@ impl MatchRoom {
             let counter = read_local(&node.0.copy, lock.read()).await;
             let seen = if let Reply::Bulk(seen) = counter { seen } else { "0".into() };
             if str::from_utf8(&seen).is_ok_and(|it| it.parse::<i64>().is_ok_and(|it| it > 0)) {
-                let _is_late = timeout_at(give_up, applied.changed()).await.is_err();
+                let _is_late = timeout_at(give_up, progress.moved_from(applied)).await.is_err();
                 continue;
             }
             let replies = node.consensus().submit_by(vec![lock.acquire(seen)], deadline).await;

@@ -29,6 +29,7 @@ pub(super) type Position = (String, u64);
 pub(super) fn position(consensus: &Consensus) -> Option<Position> {
     let _copy = consensus.hold_copy()?;
     let formation = consensus.formation().filter(|_| !consensus.is_between_clusters())?;
+    consensus.note_interest();
     let applied = consensus.applied_index();
     // Check again, in case the formation changed while the index was read.
     (consensus.formation() == Some(formation)).then(|| (formation.to_string(), applied))

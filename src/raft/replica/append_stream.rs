@@ -1,7 +1,7 @@
 //! The stream by which a leader sends entries to one follower.
 //!
 //! At most `appends_in_flight_max` requests are in flight, because unbounded pipelining starves
-//! batching. A request that `outbox.rs` delays is sent after [`BATCH_DELAY`], once the stream has
+//! batching. A request that `outbox.rs` delays is sent after that delay, once the stream has
 //! capacity. A slow follower does not keep the log from being purged.
 
 use std::pin::Pin;
@@ -19,8 +19,9 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::links::Links;
 use super::log::LogStore;
-use super::outbox::{BATCH_DELAY, Outbox};
+use super::outbox::Outbox;
 use super::raft::Types;
+use super::wire::MAY_LAG;
 
 /// How long a stream waits for a reply while it reads nothing from the engine. A follower whose
 /// disk hangs would otherwise keep the task of a replaced engine alive.
@@ -44,6 +45,8 @@ pub(super) struct AppendStream<S> {
     flush_timer: Pin<Box<Sleep>>,
     /// The last acknowledged index, initially the one before the first request.
     acked: u64,
+    /// Whether [`MAY_LAG`] has come before the next reply.
+    is_marked: bool,
 }
 
 enum NextStep {
@@ -90,6 +93,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
             in_flight_max,
             flush_timer,
             acked,
+            is_marked: false,
         }
     }
 
@@ -133,7 +137,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
                         self.send(&request).await?;
                     } else if !was_holding && self.outbox.is_holding() {
                         // Only the first delayed request starts the timer, which bounds the delay.
-                        self.flush_timer.as_mut().reset(Instant::now() + BATCH_DELAY);
+                        self.flush_timer.as_mut().reset(Instant::now() + self.outbox.delay());
                     }
                 }
                 Some(NextStep::Flush) => {
@@ -141,7 +145,11 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
                         self.send(&request).await?;
                     }
                 }
+                Some(NextStep::Answer(Ok(Some(frame)))) if frame == MAY_LAG => {
+                    self.is_marked = true
+                }
                 Some(NextStep::Answer(answer)) => {
+                    self.outbox.may_lag = std::mem::take(&mut self.is_marked);
                     self.in_flight = self.in_flight.saturating_sub(1);
                     let answer = answer.map_err(|error| unreachable(&error))?;
                     let failure =

@@ -11,13 +11,14 @@ use std::time::Duration;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use quorate_base::codec;
-use quorate_base::ids::{FormationId, GroupId, NodeId, Placement};
+use quorate_base::ids::{FormationId, GroupId, NodeId, Placement, SessionId};
 use quorate_disk::locks::Host;
 use quorate_net::transport::{self, Class, Peer, Purpose, Transport};
 use tokio::sync::watch;
 
 use super::acks::Acks;
 use super::history::{History, Origin};
+use super::large_frame::LargeFrame;
 use super::log;
 use super::peers::Peers;
 use super::raft::Types;
@@ -44,8 +45,12 @@ pub struct Links {
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     /// The highest commit index that this node has sent as the leader.
     committed: AtomicU64,
-    /// Notified when another node is about to wait for the commit index.
-    commits_wanted: watch::Sender<()>,
+    /// Each has the last read index for which that follower is about to wait.
+    commits_wanted: Mutex<BTreeMap<NodeId, watch::Sender<u64>>>,
+    /// The node that has sent each session's last batch to this leader. For a light node, that is
+    /// its gateway.
+    sources: Mutex<BTreeMap<SessionId, NodeId>>,
+    pub(super) large_frame: LargeFrame,
     /// The index up to which the engine was last asked to purge the log.
     purges: watch::Sender<u64>,
 }
@@ -59,7 +64,6 @@ impl Links {
         let formation = watch::Sender::new(formation);
         let addresses = Mutex::default();
         let committed = AtomicU64::new(0);
-        let commits_wanted = watch::Sender::default();
         let acks = Acks::new(log.clone());
         let peers = Peers::default();
         Self {
@@ -73,7 +77,9 @@ impl Links {
             log,
             addresses,
             committed,
-            commits_wanted,
+            commits_wanted: Mutex::default(),
+            sources: Mutex::default(),
+            large_frame: LargeFrame::default(),
             purges: watch::Sender::default(),
         }
     }
@@ -111,6 +117,7 @@ impl Links {
         self.formation.send_replace(formation);
         self.committed.store(0, Ordering::SeqCst);
         self.acks.clear();
+        self.sources.lock().clear();
     }
 
     /// Records the commit index of an outgoing request. Reads must wait for it, because the
@@ -130,13 +137,38 @@ impl Links {
         self.committed.load(Ordering::SeqCst).max(delegated)
     }
 
-    /// Asks the append streams to send the commit index without delay.
-    pub(crate) fn flush_commits(&self) {
-        self.commits_wanted.send_replace(());
+    /// Asks the append stream of `reader` to send the commit of `index` without delay. An observer
+    /// has none, and may get its entries from any follower.
+    pub(crate) fn flush_commits(&self, reader: NodeId, index: u64) {
+        let flush = |stream: &watch::Sender<u64>| _ = stream.send_replace(index);
+        let streams = self.commits_wanted.lock();
+        match streams.get(&reader).filter(|stream| !stream.is_closed()) {
+            Some(stream) => flush(stream),
+            None => streams.values().for_each(flush),
+        }
     }
 
-    pub(super) fn commits_wanted(&self) -> watch::Receiver<()> {
-        self.commits_wanted.subscribe()
+    pub(super) fn commits_wanted(&self, follower: NodeId) -> watch::Receiver<u64> {
+        let mut streams = self.commits_wanted.lock();
+        streams.retain(|_, stream| !stream.is_closed());
+        streams.entry(follower).or_default().subscribe()
+    }
+
+    pub(crate) fn record_source(
+        &self,
+        session: SessionId,
+        source: NodeId,
+        is_open: impl Fn(SessionId) -> bool,
+    ) {
+        let mut sources = self.sources.lock();
+        // Pruning whenever the map has doubled takes constant time for each session.
+        if sources.insert(session, source).is_none() && sources.len().is_power_of_two() {
+            sources.retain(|session, _| is_open(*session));
+        }
+    }
+
+    pub(super) fn source_of(&self, session: SessionId) -> Option<NodeId> {
+        self.sources.lock().get(&session).copied()
     }
 
     /// Ends each stream to a follower that lacks entries up to `index`. Such a stream would keep

@@ -124,6 +124,13 @@ impl StateMachine {
     }
 }
 
+/// Returns `true` if `entry` takes much longer to apply than a turn of the runtime does.
+fn is_large(entry: &LogEntry) -> bool {
+    const REQUESTS_MIN: usize = 8;
+    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
+    matches!(&proposal.0.action, Action::Batch { requests, .. } if requests.len() >= REQUESTS_MIN)
+}
+
 pub fn apply_one(state: &State, entry: &LogEntry) {
     let id = entry.log_id();
     let (membership, deed) = match &entry.payload {
@@ -177,8 +184,14 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + Send,
     {
+        let mut has_yielded = false;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            if responder.is_none() && !has_yielded && is_large(&entry) {
+                // The leader's callers wait for this follower's acknowledgement, so that goes first.
+                has_yielded = true;
+                tokio::task::yield_now().await;
+            }
             let started = self.state.permit.is_attached().then(Instant::now);
             match &entry.payload {
                 EntryPayload::Normal(proposal) if self.state.is_long(&proposal.0) => {

@@ -16,6 +16,7 @@ pub mod feed_wire;
 pub mod feeds;
 pub mod history;
 pub mod known_users;
+mod large_frame;
 pub mod lease;
 pub mod links;
 pub mod log;

@@ -12,11 +12,15 @@
 //! The leader saves messages in two ways.
 //!
 //! A *spare* follower gets its entries in groups. A follower is spare if the other voters had
-//! formed a majority before its last acknowledgement arrived. Entries that come less than
-//! `BATCH_DELAY` apart are held for up to that time, and then sent to it as one message. If another
-//! follower stalls, the spare one takes its place in the majority with that message. The price is
-//! that a spare follower is up to 2 ms behind, and lacks those writes if both other voters of three
-//! die.
+//! formed a majority before its last acknowledgement arrived. Entries that come less than a delay
+//! apart are held for up to that time, and then sent to it as one message. If another follower
+//! stalls, the spare one takes its place in the majority with that message. The price is that a
+//! spare follower is behind, and lacks those writes if both other voters of three die.
+//!
+//! The delay is `LONG_DELAY` while the follower reports that it *may lag*, and otherwise
+//! `SHORT_DELAY`. It may not if its callers listen to the writes of other nodes, if it relays the
+//! log, or if it would continue alone after the loss of the majority. Its own writes and
+//! linearizable reads never wait for either delay.
 //!
 //! A follower may commit an entry as soon as it arrives, which is called *delegating* the commit.
 //! With up to three voters, an entry is on a majority once the leader and one follower have it. A
@@ -32,7 +36,7 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use quorate_base::codec;
-use quorate_base::ids::NodeId;
+use quorate_base::ids::{NodeId, SessionId};
 use quorate_data::command::Action;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,8 +48,13 @@ use super::wire::COMMIT_NEXT;
 
 type Request = AppendEntriesRequest<Types>;
 
-/// Maximum time for which a request is delayed to batch it with later ones.
-pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
+/// Maximum times for which a request is delayed to batch it with later ones.
+const SHORT_DELAY: Duration = Duration::from_millis(1);
+const LONG_DELAY: Duration = Duration::from_millis(10);
+/// After a burst of so many requests, the next one will probably carry the commit index in time.
+const STEADY_BURST_LEN: u32 = 16;
+/// With more blocked clients than this, each follower is assumed to have one.
+const WAITS_CHECKED_MAX: usize = 16;
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 
 struct UnsentRequest {
@@ -61,8 +70,8 @@ pub struct Outbox {
     state: Arc<State>,
     follower: NodeId,
     delayed: Option<UnsentRequest>,
-    /// Notified when a follower is about to wait for the commit index.
-    flushes: watch::Receiver<()>,
+    /// Changes when the follower is about to wait for the commit of this index.
+    flushes: watch::Receiver<u64>,
     /// The last index that a client of the follower, or of its observers, may be waiting for.
     awaited_index: u64,
     /// The commit index that the follower knows.
@@ -71,8 +80,12 @@ pub struct Outbox {
     delegated: Option<LogId>,
     /// Whether the follower's last acknowledgement came after a majority already had the entry.
     is_spare: bool,
+    /// Whether the follower has reported that it may lag, with its last acknowledgement.
+    pub may_lag: bool,
     /// When the engine last supplied entries.
     last_entries: Option<Instant>,
+    /// How many requests with entries have each come within the delay of the one before.
+    burst_len: u32,
 }
 
 /// Returns the follower's last log id after it accepts `request`.
@@ -83,7 +96,7 @@ fn end_of(request: &Request) -> Option<LogId> {
 impl Outbox {
     pub fn new(links: Arc<Links>, state: Arc<State>, follower: NodeId) -> Self {
         Self {
-            flushes: links.commits_wanted(),
+            flushes: links.commits_wanted(follower),
             links,
             state,
             follower,
@@ -92,8 +105,14 @@ impl Outbox {
             sent_commit: 0,
             delegated: None,
             is_spare: false,
+            may_lag: false,
             last_entries: None,
+            burst_len: 0,
         }
+    }
+
+    pub(super) const fn delay(&self) -> Duration {
+        if self.may_lag { LONG_DELAY } else { SHORT_DELAY }
     }
 
     pub(super) const fn is_holding(&self) -> bool {
@@ -151,15 +170,17 @@ impl Outbox {
 
     /// Marks `request` as sent and returns its encoded frames.
     pub fn frames(&mut self, request: &Request) -> Vec<Bytes> {
-        self.flushes.mark_unchanged();
+        self.awaited_index = self.awaited_index.max(*self.flushes.borrow_and_update());
         self.links.record_sent_commit(request);
         self.sent_commit = self.sent_commit.max(request.leader_commit.map_or(0, |id| id.index()));
-        let frame = codec::encode(request);
+        let frame = self.links.large_frame.encode(self.links.formation(), request);
         let Some(last) = request.entries.last().map(RaftEntry::log_id) else {
             return vec![frame];
         };
-        if let Some(entry) = request.entries.iter().rfind(|entry| self.is_awaited(entry)) {
-            self.awaited_index = entry.index();
+        // Any entry may serve a blocked client, which the leader forgets before it sends the commit.
+        let serves_any = self.may_have_blocked_clients();
+        if let Some(entry) = request.entries.iter().rfind(|it| serves_any || self.is_awaited(it)) {
+            self.awaited_index = self.awaited_index.max(entry.index());
         }
         if self.should_delegate(request) && last.index() > self.sent_commit && self.delegate(last) {
             (self.sent_commit, self.delegated) = (last.index(), Some(last));
@@ -186,13 +207,15 @@ impl Outbox {
     /// That saves a commit notice with its reply, and a round trip for writers behind the follower.
     /// But all reads wait for a delegated entry. So the leader's own writes, which would get no
     /// faster, are delegated only while nobody reads on its lease. A follower in another region
-    /// commits only its own.
+    /// commits only its own. So does one that may lag, in a steady burst: it gets the commit index
+    /// with the next entries, which spares it a pass through its engine.
     fn should_delegate(&self, request: &Request) -> bool {
         let leader = request.vote.leader_id.node_id;
         let is_near = !self.links.peers.is_far(self.follower);
         let mut origins = request.entries.iter().filter_map(|entry| self.origin(entry));
+        let is_steady = self.may_lag && self.burst_len >= STEADY_BURST_LEN;
         let gains = |node| node != leader || !self.links.acks.has_reads();
-        origins.any(|node| node == self.follower || is_near && gains(node))
+        origins.any(|node| node == self.follower || is_near && !is_steady && gains(node))
     }
 
     /// Lets the follower commit `id` on receipt, if it and the leader are a majority. A durable
@@ -207,33 +230,52 @@ impl Outbox {
     /// Returns `true` if more entries are likely soon and these can commit without this follower.
     fn can_delay(&mut self, request: &Request) -> bool {
         let now = Instant::now();
-        let is_burst = self.last_entries.replace(now).is_some_and(|last| now - last <= BATCH_DELAY);
+        let is_burst =
+            self.last_entries.replace(now).is_some_and(|last| now - last <= self.delay());
+        self.burst_len = if is_burst { self.burst_len.saturating_add(1) } else { 0 };
         // With three voters, the leader and the follower that submitted an entry are a majority.
         let leader = request.vote.leader_id.node_id;
-        let is_forwarded = |entry| self.origin(entry).is_some_and(|node| node != leader);
+        let is_forwarded =
+            |entry| self.origin(entry).is_some_and(|node| node != leader && self.state.votes(node));
         let is_spare = || {
             self.is_spare || self.voters() == Some(3) && request.entries.iter().all(is_forwarded)
         };
         is_burst && is_spare() && !request.entries.iter().any(|entry| self.is_awaited(entry))
     }
 
-    /// Returns the node that submitted `entry`.
+    /// Returns the replica that has sent `entry` to the leader, and waits to apply it.
     fn origin(&self, entry: &LogEntry) -> Option<NodeId> {
         let EntryPayload::Normal(proposal) = &entry.payload else { return None };
         let Action::Batch { session, .. } = &proposal.0.action else { return None };
-        self.state.node_of(*session)
+        self.replica_of(*session)
+    }
+
+    fn replica_of(&self, session: SessionId) -> Option<NodeId> {
+        self.links.source_of(session).or_else(|| self.state.node_of(session))
     }
 
     /// Returns `true` if a client of the follower or of its observers may be waiting for `entry`.
-    /// That is ruled out only for writes from other voters, which have their own streams.
+    /// Other voters have their own streams, and a follower that may lag has no observers.
     fn is_awaited(&self, entry: &LogEntry) -> bool {
-        self.origin(entry).is_none_or(|node| node == self.follower || !self.state.votes(node))
+        let may_be_observer = |node| !self.may_lag && !self.state.votes(node);
+        self.origin(entry).is_none_or(|node| node == self.follower || may_be_observer(node))
     }
 
     /// Returns `true` if no client of the follower is waiting for entries already sent.
     fn has_no_waiters(&self) -> bool {
         self.awaited_index <= self.sent_commit
             && !self.flushes.has_changed().unwrap_or(true)
-            && self.state.with(|keyspace| keyspace.waiting() == 0)
+            && !self.may_have_blocked_clients()
+    }
+
+    fn may_have_blocked_clients(&self) -> bool {
+        let sessions: Vec<_> =
+            self.state.with(|it| it.waiting_sessions().take(WAITS_CHECKED_MAX + 1).collect());
+        // A new leader does not know the gateway of a light node that only waits.
+        let is_elsewhere = |session| {
+            self.replica_of(session)
+                .is_some_and(|node| node != self.follower && self.state.votes(node))
+        };
+        sessions.len() > WAITS_CHECKED_MAX || !sessions.into_iter().all(is_elsewhere)
     }
 }

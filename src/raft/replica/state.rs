@@ -38,6 +38,7 @@ use super::settings::AdoptedSettings;
 use super::test_hook::{self, Deed, Look, TestHookSlot};
 use crate::config::Timing;
 use crate::session::followers::KeyFollowers;
+use crate::session::interest::Interest;
 use crate::session::notifications::Notifications;
 use crate::session::pending::PendingWrites;
 use crate::session::readers::Readers;
@@ -110,6 +111,7 @@ pub struct State {
     pub pending: PendingWrites,
     pub notifications: Arc<Notifications>,
     pub readers: Readers,
+    pub interest: Interest,
     /// This node's counts of hits, misses and expired keys.
     pub tally: Mutex<KeyStats>,
     pub trackers: Arc<Trackers>,
@@ -156,6 +158,7 @@ impl State {
             pending,
             notifications: Arc::default(),
             readers: Readers::default(),
+            interest: Interest::default(),
             tally: Mutex::default(),
             trackers: Arc::default(),
             key_followers: Arc::default(),
@@ -204,6 +207,18 @@ impl State {
 
     pub fn level(&self) -> Level {
         *self.level.borrow()
+    }
+
+    /// Returns `true` if callers here listen to the writes of other nodes, or have just done so.
+    pub fn has_listeners(&self) -> bool {
+        if self.readers.has_clients()
+            || self.trackers.has_clients()
+            || self.key_followers.has_clients()
+            || self.notifications.flags().is_any()
+        {
+            self.interest.note();
+        }
+        self.interest.is_recent()
     }
 
     pub(super) fn adopt_settings(&self, settings: AdoptedSettings) {
@@ -374,6 +389,7 @@ impl State {
             self.background.put(removed);
         }
         if !published.is_empty() {
+            self.interest.note();
             let current = self.pending.session();
             let is_own =
                 matches!(outcome.event, Event::Replied { session, .. } if current == Some(session));

@@ -11,7 +11,6 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,8 +20,8 @@ use openraft::raft::{
 };
 use quorate_base::ids::{FormationId, NodeId, Placement, SessionId};
 use quorate_base::time::Timestamp;
+use quorate_data::command::Level;
 use quorate_data::command::entry::{SessionRole, Ticket};
-use quorate_data::command::{Level, Request};
 use quorate_disk::object_store;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +30,11 @@ use super::history::History;
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
 use super::session_ends::{SessionEnd, SessionEndQuery};
 use super::settings::AdoptedSettings;
+pub use crate::session::batch::ForwardedBatch;
+
+/// Marker frame before a follower's reply: nothing there waits for other nodes' writes, so it may
+/// get them later. Sent only from level 6 on, because older leaders cannot read it.
+pub const MAY_LAG: Bytes = Bytes::new();
 
 /// Marker frame: the follower may commit the next request's entries as soon as it has them.
 pub const COMMIT_NEXT: Bytes = Bytes::new();
@@ -499,15 +503,6 @@ pub enum Answer {
     PermitWithState(Box<(PermitReply, StoreState)>),
     /// The address of the store that the cluster uses, if any, and its state.
     StoreState(Box<(Option<String>, StoreState)>),
-}
-
-/// A batch of writes sent to the leader.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ForwardedBatch {
-    pub session: SessionId,
-    pub serial: u64,
-    pub acknowledged: u64,
-    pub requests: Arc<[Request]>,
 }
 
 /// The leader's last frame on a write stream. It accepted no batch from `refused_from` on.

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use openraft::errors::ClientWriteError;
 use quorate_base::codec;
-use quorate_base::ids::SessionId;
+use quorate_base::ids::{NodeId, SessionId};
 use quorate_data::command::{Action, Level};
 use quorate_net::transport::{Error, Inbound};
 use tokio::sync::mpsc;
@@ -21,9 +21,13 @@ use crate::replica::wire::{BatchRejection, ForwardedBatch};
 /// Maximum number of uncommitted batches per source.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// Proposes batches until `inbox` closes or one fails. Returns the first serial that is certain to
-/// have no effect, if known.
-pub async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<ForwardedBatch>) -> Option<u64> {
+/// Proposes the batches that `source` sends, until `inbox` closes or one fails. Returns the first
+/// serial that is certain to have no effect, if known.
+pub async fn run(
+    shared: &Requests,
+    source: NodeId,
+    inbox: &mut mpsc::Receiver<ForwardedBatch>,
+) -> Option<u64> {
     let mut in_flight = FuturesOrdered::new();
     loop {
         tokio::select! {
@@ -40,7 +44,11 @@ pub async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<ForwardedBatch>) 
                     return Some(serial);
                 }
                 shared.session_clocks.touch(session);
-                shared.sync_unix_time().await;
+                let is_open = |session| shared.replica.state.node_of(session).is_some();
+                shared.replica.links.record_source(session, source, is_open);
+                if !shared.sync_unix_time().await {
+                    return Some(serial);
+                }
                 if shared.is_eviction_enabled() {
                     shared.evict_before((session, serial), &requests).boxed().await;
                 }
@@ -76,7 +84,7 @@ pub async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Error> {
         Ok::<_, Error>(None)
     };
     let refused_from = tokio::select! {
-        refused_from = run(shared, &mut inbox) => refused_from,
+        refused_from = run(shared, remote.id, &mut inbox) => refused_from,
         ended = read => match ended? {
             Some(refused_from) => refused_from,
             None => return Ok(()),

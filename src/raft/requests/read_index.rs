@@ -91,7 +91,7 @@ pub async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>) -> An
         Some(index) => {
             if caller != shared.replica.node {
                 // The caller now waits for this index, so the outbox must not delay the commit.
-                shared.replica.links.flush_commits();
+                shared.replica.links.flush_commits(caller, index);
             }
             Answer::ReadIndex { index, at }
         }

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::shared::Requests;
+use super::writer;
 use crate::error::Error;
 use crate::session::batch::{ReplyReceiver, Sequence, Submission};
 use crate::session::receipts::ReceiptReport;
@@ -90,13 +91,25 @@ async fn enqueue(
     }
     let pending = &shared.replica.state.pending;
     let number = pending.next_number();
-    let Ok(slot) = timeout_at(deadline, submissions.reserve()).await else {
-        pending.record_failed(number, &requests);
-        return Err(Error::TryAgain);
+    let slot = match submissions.try_reserve() {
+        Ok(slot) => slot,
+        Err(_) => {
+            let Ok(slot) = timeout_at(deadline, submissions.reserve()).boxed().await else {
+                pending.record_failed(number, &requests);
+                return Err(Error::TryAgain);
+            };
+            slot.map_err(|_| Error::Stopped)?
+        }
     };
-    let submission = Submission { number, requests, bytes, deadline, sequence: None, done };
-    slot.map_err(|_| Error::Stopped)?.send(submission);
+    send(shared, slot, Submission { number, requests, bytes, deadline, sequence: None, done });
     outcome(replies).await
+}
+
+fn send(shared: &Requests, slot: mpsc::Permit<'_, Submission>, submission: Submission) {
+    let state = &shared.replica.state;
+    // The writer enforces the deadline, and must wake before it.
+    let may_skip = submission.deadline > Instant::now() + writer::idle_interval(state.is_light());
+    state.pending.send(submission, slot, may_skip);
 }
 
 /// Like [`submit`], but queues the requests before it returns, so that the order of calls is the
@@ -119,7 +132,7 @@ pub fn try_submit(
     let slot = submissions.try_reserve().ok()?;
     let (done, replies) = oneshot::channel();
     let number = shared.replica.state.pending.next_number();
-    slot.send(Submission { number, requests, bytes, deadline, sequence, done });
+    send(shared, slot, Submission { number, requests, bytes, deadline, sequence, done });
     Some(outcome(replies))
 }
 

@@ -7,7 +7,8 @@
 //! A log entry costs far more than a request in it. So while the writes of several callers are in
 //! flight, a small batch waits up to `LINGER` for them to finish, and for more requests to join it.
 //! The requests of several callers share a batch only as long as they do not make it a long entry
-//! together; see `replica/long_entry.rs`.
+//! together; see `replica/long_entry.rs`. A lone write does not wake this task at all; see
+//! `session/pending/direct.rs`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::error::Error;
 use crate::replica::engine::RoleChanges;
 use crate::replica::long_entry::LONG_EFFORT;
 use crate::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch, LightCall};
-use crate::session::batch::{OutgoingBatch, Submission};
+use crate::session::batch::Submission;
 
 /// Interval for checking deadlines and reconnecting to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -50,6 +51,22 @@ const LIGHT_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const LINGER: Duration = Duration::from_millis(2);
 /// A batch with this many requests is sent without lingering.
 const FULL_BATCH_LEN: usize = 128;
+
+/// Returns how long a writer without pending writes may sleep.
+pub(super) const fn idle_interval(is_light: bool) -> Duration {
+    if is_light { LIGHT_IDLE_INTERVAL } else { IDLE_INTERVAL }
+}
+
+/// Why the writer has woken.
+enum Wake {
+    Settled,
+    Route,
+    Role { is_running: bool },
+    StreamClosed { refused_from: Option<u64> },
+    Submitted { count: usize },
+    Lingered,
+    Tick,
+}
 
 /// A stream of batches to the leader. Ends when the leader refuses one.
 #[derive(Debug)]
@@ -98,7 +115,7 @@ impl Writer {
         self.shared.replica.state.pending.begin_session(self.shared.replica.random_u64());
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut idle_ticks = [IDLE_INTERVAL, LIGHT_IDLE_INTERVAL].map(beat::every);
+        let mut idle_ticks = [false, true].map(idle_interval).map(beat::every);
         let mut route = self.shared.replica.uplink.changed.subscribe();
         let shared = Arc::clone(&self.shared);
         let mut incoming = Vec::new();
@@ -109,10 +126,23 @@ impl Writer {
             let is_idle = self.is_idle();
             was_idle |= is_idle;
             let idle_ticks = &mut idle_ticks[usize::from(shared.replica.state.is_light())];
-            tokio::select! {
-                () = shared.replica.state.pending.changed.notified() => self.backoff = BACKOFF_MIN,
-                _ = route.changed() => self.maintain(),
-                is_running = metrics_changed(&mut metrics) => {
+            self.rest_if_possible();
+            let wake = tokio::select! {
+                () = shared.replica.state.pending.changed.notified() => Wake::Settled,
+                _ = route.changed() => Wake::Route,
+                is_running = metrics_changed(&mut metrics) => Wake::Role { is_running },
+                refused_from = stream_closed(&mut self.stream) => Wake::StreamClosed { refused_from },
+                count = self.queue.recv_many(&mut incoming, space), if space > 0 => {
+                    Wake::Submitted { count }
+                }
+                () = until(self.linger_until) => Wake::Lingered,
+                _ = tick(&mut ticks, idle_ticks, is_idle) => Wake::Tick,
+            };
+            shared.replica.state.pending.close_direct();
+            match wake {
+                Wake::Settled => self.backoff = BACKOFF_MIN,
+                Wake::Route => self.maintain(),
+                Wake::Role { is_running } => {
                     if !is_running {
                         // The next tick subscribes to the new engine.
                         metrics = None;
@@ -120,23 +150,21 @@ impl Writer {
                     self.backoff = BACKOFF_MIN;
                     self.maintain();
                 }
-                refused_from = stream_closed(&mut self.stream) => {
-                    shared.replica.state.pending.stream_closed(refused_from);
-                    self.stream = None;
+                Wake::StreamClosed { refused_from } => {
                     // Reconnect on a tick: an immediate retry would spin while there is no leader.
-                    ticks.reset_after(self.backoff);
-                    self.backoff =
-                        self.backoff.saturating_mul(2).min(POLL_INTERVAL * shared.replica.pace());
+                    ticks.reset_after(self.lose_stream(refused_from));
                     continue;
                 }
-                count = self.queue.recv_many(&mut incoming, space), if space > 0 => {
-                    if count == 0 {
-                        return;
-                    }
+                Wake::Submitted { count: 0 } => return,
+                Wake::Submitted { .. } => {
+                    shared.replica.state.pending.set_backlog(true);
                     self.backlog.extend(incoming.drain(..));
                 }
-                () = until(self.linger_until) => {}
-                _ = tick(&mut ticks, idle_ticks, is_idle) => {
+                Wake::Lingered => {}
+                Wake::Tick => {
+                    if is_idle {
+                        self.backoff = BACKOFF_MIN;
+                    }
                     if metrics.is_none() {
                         metrics = Some(shared.replica.raft().server_metrics());
                     }
@@ -153,11 +181,30 @@ impl Writer {
         }
     }
 
+    /// Handles the end of the stream, and returns how long to wait before opening another.
+    fn lose_stream(&mut self, refused_from: Option<u64>) -> Duration {
+        let replica = &self.shared.replica;
+        replica.state.pending.stream_closed(refused_from);
+        self.stream = None;
+        let next = self.backoff.saturating_mul(2).min(POLL_INTERVAL * replica.pace());
+        std::mem::replace(&mut self.backoff, next)
+    }
+
+    /// Without a backlog, neither the end of a batch nor a lone write needs this task.
+    fn rest_if_possible(&self) {
+        let pending = &self.shared.replica.state.pending;
+        if self.backlog.is_empty() {
+            pending.set_backlog(false);
+            self.stream.iter().for_each(|stream| pending.open_direct(&stream.outbox, &self.queue));
+        }
+    }
+
     /// Under load, yields so that all ready callers share an entry. Otherwise the runtime would run
     /// this task right after the first caller.
     async fn gather(&mut self) {
         let in_flight = self.shared.replica.state.pending.len();
-        let is_busy = in_flight > 0 || self.was_shared;
+        // A batch that has lingered leaves now, and travels while the last one's callers are answered.
+        let is_busy = in_flight > 0 || self.was_shared && self.linger_until.is_none();
         let config = &self.shared.replica.config;
         if is_busy && !self.backlog.is_empty() && in_flight < config.batches_in_flight_max {
             tokio::task::yield_now().await;
@@ -329,6 +376,9 @@ impl Writer {
     }
 
     fn next_batch(&mut self) -> Vec<Submission> {
+        if self.backlog.len() == 1 {
+            return self.backlog.drain(..).collect();
+        }
         let config = &self.shared.replica.config;
         let bytes_max = usize::try_from(config.batch_bytes_max.as_u64()).unwrap_or(usize::MAX);
         let mut requests = 0usize;
@@ -350,14 +400,13 @@ impl Writer {
         batch
     }
 
-    fn send_all(&mut self, all: Vec<OutgoingBatch>) {
+    fn send_all(&mut self, all: Vec<ForwardedBatch>) {
         debug_assert!(all.is_sorted_by_key(|it| it.serial), "batches must leave in order");
         let Some(stream) = &self.stream else {
             return;
         };
-        for OutgoingBatch { session, serial, acknowledged, requests } in all {
-            let forwarded = ForwardedBatch { session, serial, acknowledged, requests };
-            match stream.outbox.try_send(forwarded) {
+        for batch in all {
+            match stream.outbox.try_send(batch) {
                 Ok(()) => {}
                 // `run` notices a closed stream when its task ends.
                 Err(TrySendError::Closed(_)) => return,
@@ -395,7 +444,7 @@ fn open_stream(shared: &Arc<Requests>, target: Target) -> LeaderStream {
     let shared = Arc::clone(shared);
     let task = shared.replica.task("outgoing writes").spawn(async move {
         if target.peer.id == Some(shared.replica.node) {
-            propose::run(&shared, &mut inbox).await
+            propose::run(&shared, shared.replica.node, &mut inbox).await
         } else {
             forward(&shared, &target.peer, target.purpose, &mut inbox).await
         }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use quorate_base::ids::SessionId;
 use quorate_data::command::users::Caller;
 use quorate_data::command::{ClusterCommand, Command, Operation, Reply, Request};
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -198,12 +199,13 @@ impl PendingBatch {
     }
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct OutgoingBatch {
-    pub(crate) session: SessionId,
-    pub(crate) serial: u64,
-    pub(crate) acknowledged: u64,
-    pub(crate) requests: Arc<[Request]>,
+/// A batch of writes sent to the leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ForwardedBatch {
+    pub session: SessionId,
+    pub serial: u64,
+    pub acknowledged: u64,
+    pub requests: Arc<[Request]>,
 }
 
 #[cfg(test)]

@@ -84,6 +84,10 @@ impl KeyFollowers {
         self.table.lock().inboxes.contains_key(key)
     }
 
+    pub(crate) fn has_clients(&self) -> bool {
+        self.is_active.load(Ordering::SeqCst)
+    }
+
     /// Makes `keyspace` record what its next entry does to the followed keys.
     pub(crate) fn before_entry(&self, keyspace: &mut Keyspace) {
         if self.is_active.load(Ordering::SeqCst) {

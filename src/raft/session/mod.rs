@@ -10,6 +10,7 @@ pub mod clients;
 mod failed_removals;
 pub mod followers;
 mod inheritance;
+pub mod interest;
 pub mod lost_bindings;
 pub mod notices;
 pub mod notifications;

@@ -7,16 +7,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
+use super::interest::Interest;
+
 /// This node's applied and written log indexes. Both restart when it joins another formation.
 #[derive(Clone, Debug)]
 pub struct Progress {
     applied: watch::Receiver<u64>,
     written: WriteIndex,
+    interest: Interest,
 }
 
 impl Progress {
-    pub const fn new(applied: watch::Receiver<u64>, written: WriteIndex) -> Self {
-        Self { applied, written }
+    pub const fn new(
+        applied: watch::Receiver<u64>,
+        written: WriteIndex,
+        interest: Interest,
+    ) -> Self {
+        Self { applied, written, interest }
     }
 
     /// The index of the last entry that is applied here; its effects are readable.
@@ -36,8 +43,20 @@ impl Progress {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn reached(&self, index: u64) {
+        self.wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Waits until [`Progress::applied`] is no longer `index`. Otherwise like [`Progress::reached`].
+    pub async fn moved_from(&self, index: u64) {
+        self.wait_for(|applied| *applied != index).await;
+    }
+
+    async fn wait_for(&self, is_reached: impl Fn(&u64) -> bool) {
+        if !is_reached(&self.applied()) {
+            self.interest.note();
+        }
         let mut applied = self.applied.clone();
-        if applied.wait_for(|applied| *applied >= index).await.is_err() {
+        if applied.wait_for(is_reached).await.is_err() {
             std::future::pending().await
         }
     }

@@ -48,6 +48,10 @@ impl Readers {
         StreamWait { streams, number, notify, readers: self.clone() }
     }
 
+    pub(crate) fn has_clients(&self) -> bool {
+        !self.0.lock().waiting.is_empty()
+    }
+
     pub(crate) fn wake(&self, grown: &Grown) {
         if grown.keys.is_empty() && !grown.is_any {
             return;

@@ -8,6 +8,7 @@
 //! another caller, and a later read here sees the write. The price is that a follower must hear of
 //! the commit before it can reply.
 
+mod direct;
 mod removals;
 
 use std::collections::VecDeque;
@@ -19,10 +20,10 @@ use quorate_base::ids::{FormationId, NodeId, SessionId, WaitId};
 use quorate_base::ordered::OrdMap;
 use quorate_data::command::{Reply, Request};
 use quorate_data::keyspace::{Event, Excerpt, Outcome};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::batch::{OutgoingBatch, PendingBatch, ReplyReceiver, ReplySender, Submission, combine};
+use super::batch::{ForwardedBatch, PendingBatch, ReplyReceiver, ReplySender, Submission, combine};
 use super::clients::Clients;
 use super::lost_bindings::{BoundItem, LostBindings, Renewal};
 use super::notices::{Notice, NoticeSender};
@@ -39,6 +40,12 @@ struct Inner {
     nonce: u64,
     next_serial: u64,
     batches: VecDeque<PendingBatch>,
+    /// The stream to the leader, while callers may use it themselves; see `direct.rs`.
+    direct: Option<mpsc::Sender<ForwardedBatch>>,
+    /// Whether the writer has submissions that may wait for the end of a batch.
+    has_backlog: bool,
+    /// When a batch last had several callers, or was added before an earlier one had ended.
+    overlapped_at: Option<Instant>,
     /// Reply senders of the clients blocked on a list.
     blocked: OrdMap<WaitId, ReplySender>,
     /// The matching receivers, until the callers take them.
@@ -85,6 +92,26 @@ impl Inner {
 
     fn position_of(&self, serial: u64) -> Option<usize> {
         usize::try_from(serial.checked_sub(self.first_serial())?).ok()
+    }
+
+    fn add(&mut self, session: SessionId, submissions: Vec<Submission>) -> ForwardedBatch {
+        debug_assert!(self.first_serial() > 0, "each pending batch must have its own serial");
+        if submissions.len() > 1 || !self.batches.is_empty() {
+            self.overlapped_at = Some(Instant::now());
+        }
+        let (requests, shares) = combine(submissions);
+        self.batches.push_back(PendingBatch {
+            requests: Arc::clone(&requests),
+            shares,
+            is_sent: true,
+            may_be_logged: false,
+            restores: Vec::new(),
+        });
+        let serial = self.next_serial;
+        self.next_serial = self.next_serial.saturating_add(1);
+        // Lets the state drop the stored replies of all earlier serials.
+        let acknowledged = self.first_serial().saturating_sub(1);
+        ForwardedBatch { session, serial, acknowledged, requests }
     }
 
     /// Starts a session. Batches that restore bound state go before those left from the last one.
@@ -193,6 +220,9 @@ impl PendingWrites {
             nonce: 0,
             next_serial: 0,
             batches: VecDeque::new(),
+            direct: None,
+            has_backlog: false,
+            overlapped_at: None,
             blocked: OrdMap::new(),
             receivers: OrdMap::new(),
             is_session_lost: false,
@@ -256,6 +286,7 @@ impl PendingWrites {
     /// deadlines, so they would otherwise wait for ever.
     pub fn fail_all(&self) {
         let mut inner = self.inner.lock();
+        inner.direct = None;
         for batch in &mut inner.batches {
             batch.fail(&Error::Unknown);
         }
@@ -312,6 +343,11 @@ impl PendingWrites {
         self.inner.lock().batches.len()
     }
 
+    /// Sets whether the end of a batch wakes the writer. It must look at the batches afterwards.
+    pub(crate) fn set_backlog(&self, has_backlog: bool) {
+        self.inner.lock().has_backlog = has_backlog;
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         let inner = self.inner.lock();
         inner.session.is_some() && inner.batches.is_empty() && !inner.is_session_lost
@@ -341,7 +377,7 @@ impl PendingWrites {
                     self.written.set(index);
                     inner.complete_first(&replies);
                 }
-                true
+                inner.has_backlog
             }
             Event::Stale { session, serial } if current == Some(session) => {
                 if inner.position_of(serial) == Some(0) {
@@ -424,27 +460,14 @@ impl PendingWrites {
     }
 
     /// Combines submissions into a pending batch and returns it. Requires an open session.
-    pub(crate) fn add(&self, submissions: Vec<Submission>) -> Option<OutgoingBatch> {
+    pub(crate) fn add(&self, submissions: Vec<Submission>) -> Option<ForwardedBatch> {
         let mut inner = self.inner.lock();
         let session = inner.session?;
-        debug_assert!(inner.first_serial() > 0, "each pending batch must have its own serial");
-        let (requests, shares) = combine(submissions);
-        inner.batches.push_back(PendingBatch {
-            requests: Arc::clone(&requests),
-            shares,
-            is_sent: true,
-            may_be_logged: false,
-            restores: Vec::new(),
-        });
-        let serial = inner.next_serial;
-        inner.next_serial = inner.next_serial.saturating_add(1);
-        // Lets the state drop the stored replies of all earlier serials.
-        let acknowledged = inner.first_serial().saturating_sub(1);
-        Some(OutgoingBatch { session, serial, acknowledged, requests })
+        Some(inner.add(session, submissions))
     }
 
     /// Marks all pending batches as sent, and returns them in order.
-    pub(crate) fn resend_all(&self) -> Vec<OutgoingBatch> {
+    pub(crate) fn resend_all(&self) -> Vec<ForwardedBatch> {
         let mut inner = self.inner.lock();
         let Some(session) = inner.session.filter(|_| !inner.is_id_stale) else {
             return Vec::new();
@@ -455,7 +478,7 @@ impl PendingWrites {
             // The leader may refuse this copy and still have the previous one in its log.
             batch.may_be_logged |= batch.is_sent;
             batch.is_sent = true;
-            OutgoingBatch {
+            ForwardedBatch {
                 session,
                 serial,
                 acknowledged: first.saturating_sub(1),

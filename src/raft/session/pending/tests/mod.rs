@@ -89,7 +89,7 @@ async fn expired_requests_are_removed_only_from_unlogged_batches() {
 async fn replies_to_another_owner_of_the_session_id_complete_no_write() {
     let pending = with_open_session();
     let (write, mut answer) = submission("mine", Instant::now());
-    let OutgoingBatch { session, serial, .. } = pending.add(vec![write]).unwrap();
+    let ForwardedBatch { session, serial, .. } = pending.add(vec![write]).unwrap();
     pending.retire();
     pending.leave_formation();
     pending.settle_snapshot(9, &Excerpt::default(), &Excerpt::default());
@@ -109,4 +109,40 @@ fn an_announced_session_stays_behind_in_its_formation() {
     assert_eq!(pending.known_session(), Some(SessionId(5)));
     pending.leave_formation();
     assert_eq!(pending.known_session(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_lone_write_skips_the_queue() {
+    let pending = with_open_session();
+    let (submissions, mut queue) = mpsc::channel(8);
+    let (stream, mut sent) = mpsc::channel(8);
+    let send = |field, may_skip| {
+        let write = submission(field, Instant::now()).0;
+        pending.send(write, submissions.try_reserve().unwrap(), may_skip);
+    };
+    let finish = |ForwardedBatch { session, serial, .. }| {
+        let replies = [Reply::Ok].into();
+        pending.settle(serial + 1, outcome(Event::Replied { session, serial, replies }));
+    };
+
+    pending.open_direct(&stream, &queue);
+    send("urgent", false);
+    pending.open_direct(&stream, &queue);
+    send("behind a queued one", true);
+    assert_eq!((sent.len(), queue.len()), (0, 2));
+    while let Ok(write) = queue.try_recv() {
+        finish(pending.add(vec![write]).unwrap());
+    }
+
+    pending.open_direct(&stream, &queue);
+    send("alone", true);
+    send("behind one in flight", true);
+    assert_eq!((sent.len(), queue.len()), (1, 1));
+    let second = pending.add(vec![queue.try_recv().unwrap()]).unwrap();
+    finish(sent.try_recv().unwrap());
+    finish(second);
+
+    pending.open_direct(&stream, &queue);
+    send("soon after an overlap", true);
+    assert_eq!((sent.len(), queue.len()), (0, 1));
 }
