@@ -14,10 +14,10 @@ HERE = Path(__file__).resolve().parent
 RIG = HERE.parents[1] / "cluster-tests/rig"
 sys.path.append(str(RIG))
 
-NAMES = ["throughput", "cost", "memory", "packets", "calls", "durable", "scripts", "leaderboard", "limits", "streams"]
-NAMES += ["rdb", "jobs", "distance", "eviction", "fleet", "outages"]
+NAMES = ["wide", "memory", "packets", "calls", "durable", "limits", "streams", "rdb", "jobs", "distance", "eviction"]
+NAMES += ["fleet", "outages"]
 # These run only when they are named.
-OPTIONAL = ["hiqlite", "instructions", "unrelated", "loads", "million", "matchmaking"]
+OPTIONAL = ["apis", "hiqlite", "instructions", "unrelated", "loads", "million", "matchmaking"]
 EARLIER_NAMES = {"game": "matchmaking", "joins": "matchmaking"}
 # These count or drop packets, so they get a private network.
 PRIVATE = ["packets", "fleet", "outages"]
@@ -34,14 +34,14 @@ parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(NAMES + O
 parser.add_argument("--scale", type=float, default=1, help="the share of the full size, such as 0.01")
 parser.add_argument("--rounds", type=int, default=3, help="how often the sides take turns")
 parser.add_argument("--etcd", default="etcd", metavar="PROGRAM", help="for durable")
-parser.add_argument("--baseline", metavar="PROGRAM", help="for instructions: an earlier release to compare with")
+parser.add_argument("--baseline", metavar="PROGRAM", help="for wide and instructions: a program to compare with")
 parser.add_argument("--server", action="append", metavar="PROGRAM", help="a Redis or Valkey for rdb; can be repeated")
 parser.add_argument(
     "--nodes", type=sizes, metavar="3,10,30", help="the sizes for fleet and outages, or one for loads and million"
 )
 parser.add_argument("--slow", type=int, default=1, metavar="N", help="for fleet: slows the nodes' clocks N times")
 parser.add_argument("--keys", "--count", type=int, dest="size", help="the size itself, in place of --scale")
-parser.add_argument("--only", default="", metavar="TEXT", help="for loads: those whose name contains this")
+parser.add_argument("--only", default="", metavar="TEXT", help="for wide and loads: those whose name contains this")
 parser.add_argument("--slowest-max", type=float, default=float("inf"), metavar="MS", help="for loads: of a read")
 parser.add_argument("--value", type=int, default=100, metavar="BYTES", help="for million")
 parser.add_argument("--time", type=float, default=20, metavar="SECONDS", help="for million: of the snapshots")

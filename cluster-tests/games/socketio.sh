@@ -1,13 +1,13 @@
 # Tests the adapter for Socket.IO as it is packed, on the oldest and the newest Socket.IO, beside the Redis adapter.
 # Owns: the packages under target/socketio. Does not own: the checks (bindings/node/test/socket.io).
 # Invariant: what cannot be installed or started fails.
-options="[--light] [--unpacked] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|closing|resources|kill|compare|balancers]... [-- OPTIONS OF THE LAST TWO]"
+options="[--light] [--unpacked] [--line oldest|newest]... [types|features|faults|recovery|forwarding|workers|closing|resources|kill|compare|balancers|broadcasts]... [-- OPTIONS OF THE LAST THREE]"
 
 words=() lines=() is_unpacked=
 while (($#)); do
   case $1 in
     --line) lines+=("${2:?$options}") && shift ;;
-    types | features | faults | recovery | forwarding | workers | closing | resources | kill | compare | balancers) words+=("$1") ;;
+    types | features | faults | recovery | forwarding | workers | closing | resources | kill | compare | balancers | broadcasts) words+=("$1") ;;
     delay) words+=(forwarding) ;;
     --light) export QUORATE_TEST_LIGHT=1 ;;
     --unpacked) is_unpacked=1 ;;
@@ -47,7 +47,7 @@ for line in "${lines[@]}"; do
     case $word in
       types) types ;;
       compare) SOCKET_IO_LINE=$line node $suite/compare/main.mjs "$root/docs/embed/socket.io.md" "$@" ;;
-      balancers) node $suite/balancers.mjs "$@" ;;
+      balancers | broadcasts) node "$suite/$word.mjs" "$@" ;;
       *) timeout 600 node --test-reporter=spec "$tests/$word.test.mjs" ;;
     esac
     if (($? == 0)); then passed=$((passed + 1)); else failed=$((failed + 1)) && echo "FAILED  $word on the $line"; fi

@@ -247,16 +247,13 @@ def quorate(count=1, *flags, is_durable=False, config="", command=None, kind=Clu
 
 
 @contextmanager
-def redis(program=REDIS, file=None):
+def redis(program=REDIS, file=None, flags=()):
     with Servers() as servers:
         if file:
             shutil.copy(file, servers.folder / "dump.rdb")
         [port] = free_ports(1)
-        servers.append(
-            servers.start(
-                program, "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", servers.folder, port=port
-            )
-        )
+        place = ["--port", port, "--bind", "127.0.0.1", "--dir", servers.folder]
+        servers.append(servers.start(program, *place, "--save", "", *flags, port=port))
         printed(servers[0], "Ready to accept")
         yield servers
 

@@ -19,8 +19,8 @@ const LOAD_MAX: f64 = 3.0;
 /// The benchmarks.
 #[derive(Debug, clap::Subcommand)]
 #[command(
-    after_help = "In Python: throughput, cost, memory, packets, calls, durable, scripts, leaderboard, limits, \
-    streams, rdb, jobs, distance, eviction, fleet, outages, hiqlite, instructions, loads, million, \
+    after_help = "In Python: wide, apis, memory, packets, calls, durable, limits, streams, rdb, jobs, \
+    distance, eviction, fleet, outages, hiqlite, instructions, loads, million, \
     matchmaking. `bench compare` runs several, and `bench compare --help` lists their options."
 )]
 pub enum Bench {

@@ -44,7 +44,7 @@ pub struct Line {
     config: Option<PathBuf>,
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Run workloads from standard input, and leave at its end; used by `bench hiqlite`
+    /// Run workloads from standard input, and leave at its end; used by `bench hiqlite` and `bench apis`
     #[arg(long)]
     load: bool,
 }
