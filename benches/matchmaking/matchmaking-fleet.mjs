@@ -50,13 +50,15 @@ await askAll("open");
 /** Returns the totals so far, without waking anything. V8's own threads are left out: in a short run they mostly compile. */
 function spent() {
   const read = (path) => readFileSync(`/proc/${path}`, "utf8");
-  const total = { ms: 0, wakeUps: 0, seconds: performance.now() / 1000 };
+  const total = { ms: 0, serverMs: 0, wakeUps: 0, seconds: performance.now() / 1000 };
   for (const { pid } of redis ? [...games, redis] : games) {
     for (const task of readdirSync(`/proc/${pid}/task`)) {
       try {
         const status = read(`${pid}/task/${task}/status`);
         if (pid !== redis.pid && Number(task) !== pid && !/^Name:\s+quorate/.test(status)) continue;
-        total.ms += parseInt(read(`${pid}/task/${task}/schedstat`)) / 1e6;
+        const ms = parseInt(read(`${pid}/task/${task}/schedstat`)) / 1e6;
+        total.ms += ms;
+        if (pid === redis.pid || Number(task) !== pid) total.serverMs += ms;
         total.wakeUps += Number(status.match(/\nvoluntary_ctxt_switches:\s+(\d+)/)[1]);
       } catch {
         // The thread has ended.

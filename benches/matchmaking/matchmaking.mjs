@@ -68,7 +68,8 @@ function summarize(costs, idle) {
     return median(costs.map((it) => (it[kind] - atRest * it.seconds) / it.waits.length));
   };
   const wait = median(costs.flatMap(({ waits }) => waits));
-  return { ms: each("ms"), wait, entries: each("entries"), wakeUps: each("wakeUps"), udp: each("udp") };
+  const kinds = ["ms", "serverMs", "entries", "wakeUps", "udp"];
+  return { wait, ...Object.fromEntries(kinds.map((kind) => [kind, each(kind)])) };
 }
 
 async function measure(count) {
@@ -102,12 +103,12 @@ function print(count, rows, idleMs) {
   const idle = SIDES.map((side, at) => `${side} ${short(idleMs[at])}`).join(", ");
   console.log(`\n${count} processes. Idle, in ms of CPU time a second: ${idle}.\n`);
   console.log(
-    "| operation | round trip | side | CPU ms | times Redis | wait ms | times Redis | entries | wake-ups | UDP |",
+    "| operation | round trip | side | CPU ms | times Redis | in nodes or Redis | wait ms | times Redis | entries | wake-ups | UDP |",
   );
-  console.log(`|---|--:|---|${"--:|".repeat(7)}`);
+  console.log(`|---|--:|---|${"--:|".repeat(8)}`);
   for (const { label, rtt, sides } of rows) {
-    for (const [at, { ms, wait, entries, wakeUps, udp }] of sides.entries()) {
-      const figures = [ms, ms / sides[0].ms, wait, wait / sides[0].wait, entries, wakeUps, udp].map(short);
+    for (const [at, { ms, serverMs, wait, entries, wakeUps, udp }] of sides.entries()) {
+      const figures = [ms, ms / sides[0].ms, serverMs, wait, wait / sides[0].wait, entries, wakeUps, udp].map(short);
       console.log(`| ${[...(at === 0 ? [label, rtt] : ["", ""]), SIDES[at], ...figures].join(" | ")} |`);
     }
   }

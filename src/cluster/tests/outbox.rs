@@ -132,12 +132,16 @@ async fn a_follower_commits_early_if_that_delays_no_read_of_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sparse_entries_are_batched_only_for_a_follower_that_may_lag() {
-    for (may_lag, sent) in [(false, &[1001][..]), (true, &[])] {
+async fn sparse_entries_are_batched_once_they_come_steadily_if_the_follower_may_lag() {
+    for (may_lag, last_sent) in [(false, 1006), (true, 1003)] {
         let mut fixture = Fixture::new().await;
         fixture.spare.may_lag = may_lag;
-        tokio::time::advance(Duration::from_millis(5)).await;
-        assert_eq!(fixture.put(1001, LEADER, 1), sent);
+        let mut sent = Vec::new();
+        for index in 1001..=1006 {
+            tokio::time::advance(Duration::from_millis(3)).await;
+            sent.extend(fixture.put(index, LEADER, 1));
+        }
+        assert_eq!(sent, Vec::from_iter(1001..=last_sent));
     }
 }
 

@@ -17,10 +17,10 @@
 //! stalls, the spare one takes its place in the majority with that message. The price is that a
 //! spare follower is behind, and lacks those writes if both other voters of three die.
 //!
-//! The delay is `LONG_DELAY` while the follower reports that it *may lag*, and otherwise
-//! `SHORT_DELAY`. It may not if its callers listen to the writes of other nodes, if it relays the
-//! log, or if it would continue alone after the loss of the majority. Its own writes and
-//! linearizable reads never wait for either delay.
+//! The delay is `SHORT_DELAY`, or `LONG_DELAY` in a steady burst if the follower reports that it *may
+//! lag*. It may not if its callers listen to the writes of other nodes, if it relays the log, or if
+//! it would continue alone after the loss of the majority. Its own writes and linearizable reads
+//! never wait for either delay.
 //!
 //! A follower may commit an entry as soon as it arrives, which is called *delegating* the commit.
 //! With up to three voters, an entry is on a majority once the leader and one follower have it. A
@@ -51,8 +51,8 @@ type Request = AppendEntriesRequest<Types>;
 /// Maximum times for which a request is delayed to batch it with later ones.
 const SHORT_DELAY: Duration = Duration::from_millis(1);
 const LONG_DELAY: Duration = Duration::from_millis(10);
-/// After a burst of so many requests, the next one will probably carry the commit index in time.
-const STEADY_BURST_LEN: u32 = 16;
+/// After so many requests, each within the long delay of the last, another will probably follow.
+const STEADY_BURST_LEN: u32 = 4;
 /// With more blocked clients than this, each follower is assumed to have one.
 const WAITS_CHECKED_MAX: usize = 16;
 const BATCH_BYTES_MAX: usize = 64 * 1024;
@@ -84,13 +84,19 @@ pub struct Outbox {
     pub may_lag: bool,
     /// When the engine last supplied entries.
     last_entries: Option<Instant>,
-    /// How many requests with entries have each come within the delay of the one before.
+    /// How many requests with entries have each come within the long delay of the one before.
     burst_len: u32,
 }
 
 /// Returns the follower's last log id after it accepts `request`.
 fn end_of(request: &Request) -> Option<LogId> {
     request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id)
+}
+
+fn session_of(entry: &LogEntry) -> Option<SessionId> {
+    let EntryPayload::Normal(proposal) = &entry.payload else { return None };
+    let Action::Batch { session, .. } = &proposal.0.action else { return None };
+    Some(*session)
 }
 
 impl Outbox {
@@ -112,7 +118,11 @@ impl Outbox {
     }
 
     pub(super) const fn delay(&self) -> Duration {
-        if self.may_lag { LONG_DELAY } else { SHORT_DELAY }
+        if self.lags() { LONG_DELAY } else { SHORT_DELAY }
+    }
+
+    const fn lags(&self) -> bool {
+        self.may_lag && self.burst_len >= STEADY_BURST_LEN
     }
 
     pub(super) const fn is_holding(&self) -> bool {
@@ -207,15 +217,20 @@ impl Outbox {
     /// That saves a commit notice with its reply, and a round trip for writers behind the follower.
     /// But all reads wait for a delegated entry. So the leader's own writes, which would get no
     /// faster, are delegated only while nobody reads on its lease. A follower in another region
-    /// commits only its own. So does one that may lag, in a steady burst: it gets the commit index
+    /// commits only its own. So does one that lags: it gets the commit index
     /// with the next entries, which spares it a pass through its engine.
     fn should_delegate(&self, request: &Request) -> bool {
         let leader = request.vote.leader_id.node_id;
         let is_near = !self.links.peers.is_far(self.follower);
-        let mut origins = request.entries.iter().filter_map(|entry| self.origin(entry));
-        let is_steady = self.may_lag && self.burst_len >= STEADY_BURST_LEN;
-        let gains = |node| node != leader || !self.links.acks.has_reads();
-        origins.any(|node| node == self.follower || is_near && !is_steady && gains(node))
+        let saves_notice = |session| {
+            self.state
+                .node_of(session)
+                .is_some_and(|it| it != leader || !self.links.acks.has_reads())
+        };
+        request.entries.iter().filter_map(session_of).any(|session| {
+            self.replica_of(session) == Some(self.follower)
+                || is_near && !self.lags() && saves_notice(session)
+        })
     }
 
     /// Lets the follower commit `id` on receipt, if it and the leader are a majority. A durable
@@ -230,9 +245,9 @@ impl Outbox {
     /// Returns `true` if more entries are likely soon and these can commit without this follower.
     fn can_delay(&mut self, request: &Request) -> bool {
         let now = Instant::now();
-        let is_burst =
-            self.last_entries.replace(now).is_some_and(|last| now - last <= self.delay());
-        self.burst_len = if is_burst { self.burst_len.saturating_add(1) } else { 0 };
+        let pause = self.last_entries.replace(now).map_or(Duration::MAX, |last| now - last);
+        self.burst_len = if pause <= LONG_DELAY { self.burst_len.saturating_add(1) } else { 0 };
+        let is_burst = pause <= self.delay();
         // With three voters, the leader and the follower that submitted an entry are a majority.
         let leader = request.vote.leader_id.node_id;
         let is_forwarded =
@@ -245,9 +260,7 @@ impl Outbox {
 
     /// Returns the replica that has sent `entry` to the leader, and waits to apply it.
     fn origin(&self, entry: &LogEntry) -> Option<NodeId> {
-        let EntryPayload::Normal(proposal) = &entry.payload else { return None };
-        let Action::Batch { session, .. } = &proposal.0.action else { return None };
-        self.replica_of(*session)
+        self.replica_of(session_of(entry)?)
     }
 
     fn replica_of(&self, session: SessionId) -> Option<NodeId> {
