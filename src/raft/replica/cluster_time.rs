@@ -41,7 +41,8 @@ pub struct ClusterTime {
     live_after: u64,
     inner: Mutex<Inner>,
     /// Serializes updates of the replicated Unix time.
-    pub(crate) update_lock: tokio::sync::Mutex<()>,
+    /// Its value is when the last survey of the voters' clocks failed, if it did.
+    pub(crate) update_lock: tokio::sync::Mutex<Option<tokio::time::Instant>>,
 }
 
 #[derive(Debug, Default)]

@@ -45,7 +45,7 @@ pub struct Links {
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     /// The highest commit index that this node has sent as the leader.
     committed: AtomicU64,
-    /// Each has the last read index for which that follower is about to wait.
+    /// Each has the highest read index for which that follower is about to wait.
     commits_wanted: Mutex<BTreeMap<NodeId, watch::Sender<u64>>>,
     /// The node that has sent each session's last batch to this leader. For a light node, that is
     /// its gateway.
@@ -118,6 +118,7 @@ impl Links {
         self.committed.store(0, Ordering::SeqCst);
         self.acks.clear();
         self.sources.lock().clear();
+        self.commits_wanted.lock().values().for_each(|stream| _ = stream.send_replace(0));
     }
 
     /// Records the commit index of an outgoing request. Reads must wait for it, because the
@@ -140,7 +141,7 @@ impl Links {
     /// Asks the append stream of `reader` to send the commit of `index` without delay. An observer
     /// has none, and may get its entries from any follower.
     pub(crate) fn flush_commits(&self, reader: NodeId, index: u64) {
-        let flush = |stream: &watch::Sender<u64>| _ = stream.send_replace(index);
+        let flush = |stream: &watch::Sender<u64>| stream.send_modify(|it| *it = index.max(*it));
         let streams = self.commits_wanted.lock();
         match streams.get(&reader).filter(|stream| !stream.is_closed()) {
             Some(stream) => flush(stream),

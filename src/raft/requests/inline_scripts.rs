@@ -36,6 +36,15 @@ fn scripts(requests: &[Request]) -> impl Iterator<Item = Option<ScriptName>> {
     })
 }
 
+/// Returns `true` unless a script was refused or skipped, as with `NOSCRIPT`.
+pub(super) fn have_all_run(effects: &[Request]) -> bool {
+    effects.iter().flat_map(Request::as_slice).all(|operation| {
+        let Command::Script(command) = &operation.command else { return true };
+        !command.needs_lua()
+            && !matches!(command, ScriptCommand::Ran(ran) if ran.revision.is_none())
+    })
+}
+
 impl InlineScripts {
     pub(super) fn allows(&self, requests: &[Request], bytes: usize) -> bool {
         bytes <= BATCH_BYTES_MAX

@@ -44,6 +44,7 @@ use quorate_data::keyspace::{Keyspace, Rehearsed, ScriptLimits, may_need_protect
 use quorate_data::lua::{self, Engine};
 use tokio::time::Instant;
 
+use super::inline_scripts::have_all_run;
 use super::shared::Requests;
 use super::speculative::{LeaderId, LogExtent, SequencerState, Settings, SpeculativeFork};
 use crate::replica::long_entry::{LONG_EFFORT, has_blocking_threads, run_blocking};
@@ -224,7 +225,9 @@ impl Requests {
             order.engine = Some(engine);
             match result {
                 Rehearsed::Done(effects) => {
-                    order.inline.record_done(&requests, took, is_inline);
+                    if is_inline || have_all_run(&effects) {
+                        order.inline.record_done(&requests, took, is_inline);
+                    }
                     fork.last_used = Instant::now();
                     fork.extent.last = fork.extent.last.saturating_add(1);
                     let action = Action::Batch { session, serial, acknowledged, requests: effects };
@@ -238,6 +241,7 @@ impl Requests {
                     self.replica.state.drop_in_background(fork);
                     order.inline.record_stopped(is_inline);
                     if !is_inline {
+                        self.order.script_timer.forget_kill();
                         requests = next;
                     }
                 }

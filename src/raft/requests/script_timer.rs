@@ -84,7 +84,6 @@ impl ScriptTimer {
             && let Some(pass) = run.pass.take()
         {
             run.spent = run.spent.saturating_add(pass.cpu_time());
-            run.is_killed = false;
         }
         result
     }
@@ -100,6 +99,11 @@ impl ScriptTimer {
 
     pub(super) fn end(&self) {
         *self.0.lock() = None;
+    }
+
+    /// Spares the other scripts of the entry, once one has been stopped.
+    pub(super) fn forget_kill(&self) {
+        self.0.lock().iter_mut().for_each(|run| run.is_killed = false);
     }
 
     /// Marks the running script as killed. Returns `true` if there is one.

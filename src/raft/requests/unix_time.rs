@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use quorate_base::ids::NodeId;
 use quorate_base::time::{DRIFT_TOLERANCE, UnixOffset, beat, timeouts};
 use quorate_data::command::Action;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::shared::Requests;
 use crate::replica::cluster_time::{CLOCK_TOLERANCE, Drift};
@@ -32,6 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLLS_PER_SURVEY: u32 = 50;
 /// Timeout for a voter's reply, on top of the round-trip time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// The same after a failed survey. Voters that are slow enough to miss the first can still commit.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a caller waits for the time update to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -85,11 +87,23 @@ impl Requests {
             return true;
         }
         // Concurrent callers wait here, so they share one update and are stamped after it.
-        let _guard = self.replica.state.time.update_lock.lock().await;
+        let asked_at = Instant::now();
+        let mut failed_at = self.replica.state.time.update_lock.lock().await;
         match self.replica.state.time.drift() {
             Drift::None => {}
             Drift::Small(offset) => self.propose_unix_time(offset).boxed().await,
-            Drift::Large(local) => return self.agree_on_unix_time(local).boxed().await,
+            Drift::Large(_) if failed_at.is_some_and(|at| at > asked_at) => return false,
+            Drift::Large(local) => {
+                let patience = if failed_at.is_some() { RETRY_TIMEOUT } else { CALL_TIMEOUT };
+                let is_agreed = self.agree_on_unix_time(local, patience).boxed().await;
+                if !is_agreed && failed_at.is_none() {
+                    tracing::warn!(
+                        "this leader's wall clock has jumped, so it refuses writes until most voters tell their time"
+                    );
+                }
+                *failed_at = (!is_agreed).then(Instant::now);
+                return is_agreed;
+            }
         }
         true
     }
@@ -97,13 +111,13 @@ impl Requests {
     async fn compare_clocks(&self) {
         let _guard = self.replica.state.time.update_lock.lock().await;
         if let Some(local) = self.replica.state.time.wall_offset() {
-            self.agree_on_unix_time(local).await;
+            self.agree_on_unix_time(local, CALL_TIMEOUT).await;
         }
     }
 
     /// Returns `false`, and keeps the time in the log, unless a majority of the voters tells theirs.
-    async fn agree_on_unix_time(&self, local: UnixOffset) -> bool {
-        let others = self.clocks_of_voters().await;
+    async fn agree_on_unix_time(&self, local: UnixOffset, patience: Duration) -> bool {
+        let others = self.clocks_of_voters(patience).await;
         let logged = self.replica.state.with(quorate_data::keyspace::Keyspace::offset);
         if logged.is_some() && others.len() < self.replica.voters().len() / 2 {
             return false;
@@ -129,18 +143,22 @@ impl Requests {
     }
 
     /// Returns the wall clock offsets of the other voters that reply.
-    async fn clocks_of_voters(&self) -> Vec<UnixOffset> {
+    async fn clocks_of_voters(&self, patience: Duration) -> Vec<UnixOffset> {
         let others = self.replica.voters().into_iter().filter(|id| *id != self.replica.node);
-        join_all(others.map(|id| self.clock_of(id))).await.into_iter().flatten().collect()
+        join_all(others.map(|id| self.clock_of(id, patience))).await.into_iter().flatten().collect()
     }
 
-    async fn clock_of(&self, voter: NodeId) -> Option<UnixOffset> {
+    async fn clock_of(&self, voter: NodeId, patience: Duration) -> Option<UnixOffset> {
         let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
         let sent_at = self.replica.state.time.now();
         let reply = self
             .replica
             .links
-            .call(&peer, &Call::Clock, CALL_TIMEOUT + self.replica.links.peers.round_trip(voter))
+            .call(
+                &peer,
+                &Call::Clock,
+                self.replica.stretched(patience) + self.replica.links.peers.round_trip(voter),
+            )
             .await
             .ok()?;
         let Answer::Clock { unix } = reply else { return None };
