@@ -183,12 +183,7 @@ impl Requests {
         let Action::Batch { session, serial, acknowledged, mut requests } = action else {
             unreachable!("only batches have scripts")
         };
-        let Settings { lua, key_max } = self.order.settings.lock().clone();
-        // The cluster's limit overrides the locally configured one.
-        let mut changed = self.replica.local.configured.differences(self.replica.settings());
-        let is_changed = changed.any(|setting| setting == Setting::KeyMax);
-        let key_max =
-            if is_changed { self.replica.settings().count(Setting::KeyMax) } else { key_max };
+        let Settings { lua, key_max } = self.script_settings();
         let bytes = codec::size_of(&requests);
         let bytes_max = self.submission_max.saturating_sub(bytes);
         self.order.script_timer.begin(lua.time_max);
@@ -247,6 +242,16 @@ impl Requests {
                 }
             }
         }
+    }
+
+    /// Returns the configured settings, with the cluster's limit for keys if that differs.
+    fn script_settings(&self) -> Settings {
+        let mut settings = self.order.settings.lock().clone();
+        let mut changed = self.replica.local.configured.differences(self.replica.settings());
+        if changed.any(|setting| setting == Setting::KeyMax) {
+            settings.key_max = self.replica.settings().count(Setting::KeyMax);
+        }
+        settings
     }
 
     /// Drops the fork if no script has used it recently. Call this periodically.
