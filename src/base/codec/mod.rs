@@ -16,6 +16,7 @@ pub const LIMIT: usize = 256 * 1024 * 1024;
 /// The format version that every encoded value begins with.
 pub const VERSION: u8 = 1;
 
+/// A field of at least this many bytes gets as much spare room behind it in the buffer.
 const LONG_FIELD_LEN: usize = 1024;
 
 const fn config() -> impl bincode::config::Config {

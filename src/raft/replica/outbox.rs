@@ -217,8 +217,8 @@ impl Outbox {
     /// That saves a commit notice with its reply, and a round trip for writers behind the follower.
     /// But all reads wait for a delegated entry. So the leader's own writes, which would get no
     /// faster, are delegated only while nobody reads on its lease. A follower in another region
-    /// commits only its own. So does one that lags: it gets the commit index
-    /// with the next entries, which spares it a pass through its engine.
+    /// commits only its own. So does one that lags: it gets the commit index with the next
+    /// entries, which spares it a pass through its engine.
     fn should_delegate(&self, request: &Request) -> bool {
         let leader = request.vote.leader_id.node_id;
         let is_near = !self.links.peers.is_far(self.follower);

@@ -12,7 +12,7 @@
 //! 3. The leader stamps the batch with its time and appends it to the log (`propose.rs`). If the
 //!    batch has Lua scripts, the leader runs them first (`order.rs`).
 //! 4. When a majority has the entry, every replica applies it through `keyspace`. A follower hears
-//!    of the commit with the next entries or after a millisecond, or at once if one of its callers
+//!    of the commit with the next entries or after at most 10 ms, or at once if one of its callers
 //!    may be waiting for it (`replica/outbox.rs`).
 //! 5. The node that was asked takes the reply from its own application of the entry
 //!    (`session/pending/mod.rs`).
