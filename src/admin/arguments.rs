@@ -10,12 +10,16 @@ use quorate_base::time::{Clock, Timestamp, duration_text};
 const NODE_SELECTION_HELP: &str = "Without --http, --url or --cluster, this asks the fleet of QUORATE_URL. Without that variable it asks \
     http://127.0.0.1:7380, and if nothing listens there, the one cluster that runs on this machine.";
 
+const ENV_FILE_HELP: &str = "The commands take missing variables from the file .env.NODE_ENV or .env in the working directory, \
+    and say so. NODE_ENV defaults to development. restore, recover, reset and chaos need the variables in the environment.";
+
 /// The command line of `npx quorate`.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate",
     version,
-    about = "Inspect, back up, recover and test a quorate cluster"
+    about = "Inspect, back up, recover and test a quorate cluster",
+    after_help = ENV_FILE_HELP
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -105,20 +109,43 @@ pub enum Command {
     /// Run it before you roll out a new store. A process without credentials does not start. But
     /// until the store is in use, one with wrong credentials joins and serves, and the fleet only
     /// reports that the store "is not in use".
-    ///
-    /// `npx quorate doctor` and `npx quorate status` take missing variables from the file
-    /// `.env.NODE_ENV` or `.env` in the working directory, and say so. `NODE_ENV` defaults to
-    /// `development`. The other commands need the variables in the environment.
     Doctor(Doctor),
     /// Show members, voters, leader, sessions and lag of a running cluster.
     ///
     /// It also shows current problems, and the cluster's last decision on who votes. It needs
     /// neither a leader nor an HTTP port. This is the view of one node; only the leader's says when
     /// the feature level will rise, so ask that one with `--json --node ID`.
-    ///
-    /// `npx quorate status` takes missing variables from a `.env` file; see `doctor --help`.
     #[command(after_help = NODE_SELECTION_HELP)]
     Status(Status),
+    /// Run Redis commands on the cluster, and print the replies as redis-cli does.
+    ///
+    /// It needs no Redis port, and has all rights. Without a command, it runs each line of its
+    /// input. A single command exits with code 1 if its reply is an error.
+    Cli(super::Cli),
+    /// Open a Redis port on this machine that leads to the cluster, until Ctrl-C.
+    ///
+    /// Use it for redis-cli, with its `--scan` and `--bigkeys`, and for graphical clients. The port
+    /// is on loopback. Every user of this machine can use it, unless you give `--password-file` or
+    /// the cluster's Redis user `default` needs a password.
+    ///
+    /// Each connection goes to one node, which serves up to 64 of them. If that node stops, the
+    /// connection closes, and the next one goes to another node.
+    Proxy(super::Proxy),
+    /// Show the commands of all processes as they happen, until Ctrl-C.
+    ///
+    /// Each line has the process, and then what Redis' `MONITOR` shows. The client `game:0` is the
+    /// Rust or Node.js API. `quorate.search` is a search among the rooms, and `quorate.claim`,
+    /// `quorate.save` and `quorate.release` concern a claim or a movable room.
+    ///
+    /// The lines of one process are in order, but those of different ones need not be. A process
+    /// that starts later appears within a few seconds. No process waits for the output: if 4 MiB of
+    /// its lines are unread, it drops further ones, and a `quorate.lost` line counts them.
+    Monitor(super::Monitor),
+    /// Show the number and the size of the keys by prefix, the largest first.
+    ///
+    /// The sizes are those that count towards the limit of the state. The command reads one
+    /// replica's copy, so it needs no leader.
+    Keys(super::Keys),
     /// Continue the cluster from one node, when the majority of the voters is gone for good.
     ///
     /// Make sure that the missing machines are really gone, because writes that only they had are
@@ -207,6 +234,15 @@ pub(super) struct NodeSelector {
     /// Use this if the nodes have certificates from PEM files in place of a secret.
     #[arg(long, value_name = "ADDRESS", value_parser = http_url, conflicts_with_all = ["url", "cluster", "node"])]
     pub(super) http: Option<String>,
+    #[command(flatten)]
+    pub(super) fleet: FleetSelector,
+    #[command(flatten)]
+    pub(super) access: HttpAccess,
+}
+
+/// The flags that choose a node, which is reached through its cluster port.
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct FleetSelector {
     /// The URL of a fleet. Other users can read a command line, so prefer the environment variable
     /// [default: QUORATE_URL]
     ///
@@ -225,8 +261,6 @@ pub(super) struct NodeSelector {
     /// log]
     #[arg(long, value_name = "NAME")]
     pub(super) node: Option<String>,
-    #[command(flatten)]
-    pub(super) access: HttpAccess,
 }
 
 /// The flags for an HTTP port with a password or with TLS.

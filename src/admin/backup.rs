@@ -26,9 +26,9 @@ const EXPIRING_FIELDS_NOTE: &str = "It has hash fields that expire, which need R
 pub(super) fn backup(arguments: &Backup) -> Result<String, Failure> {
     let Backup { choice, at, .. } = arguments;
     let environment = Environment::read();
-    let store = target::find_store(choice.url.as_deref(), &environment);
+    let store = target::find_store(choice.fleet.url.as_deref(), &environment);
     if at.is_none() {
-        let names_node = choice.http.is_some() || choice.node.is_some();
+        let names_node = choice.http.is_some() || choice.fleet.node.is_some();
         match Connection::open(choice, NodePreference::Any, &environment) {
             Ok(connection) => return write(&connection, arguments),
             Err(Failure::Fatal(_)) if store.is_ok() && !names_node => {}

@@ -5,7 +5,7 @@ use std::io::Read;
 
 use serde_json::Value;
 
-use super::arguments::NodeSelector;
+use super::arguments::{FleetSelector, NodeSelector};
 use super::fleet::{FleetConnection, NodePreference, STATUS_BYTES_MAX};
 use super::target::{self, Environment};
 use super::{Failure, http, plain};
@@ -24,7 +24,7 @@ impl Connection {
         preference: NodePreference<'_>,
         environment: &Environment,
     ) -> Result<Self, Failure> {
-        let NodeSelector { http, url, cluster, node, access } = selector;
+        let NodeSelector { http, fleet: FleetSelector { url, cluster, node }, access } = selector;
         let over_http = |base: &str| {
             http::Credentials::read(base, access).map(|it| Self::Http(base.to_owned(), it))
         };

@@ -45,7 +45,7 @@ pub(super) enum NodePreference<'a> {
 }
 
 pub(super) struct StatusError {
-    reason: String,
+    pub(super) reason: String,
     /// Whether a node completed the handshake at the address.
     is_alive: bool,
 }
@@ -65,24 +65,7 @@ pub(super) struct Client {
 impl FleetConnection {
     pub(super) fn open(target: &Target, preference: NodePreference<'_>) -> Result<Self, Failure> {
         let runtime = super::runtime()?;
-        let (client, node) = runtime.block_on(async {
-            let seeds = resolve_seeds(target).await?;
-            let to_failure = |error| Failure::of_meeting(&error);
-            let (socket, local) = lookup::socket_for(&target.url, &seeds).map_err(to_failure)?;
-            let client = Client::new(&target.url, socket).await.map_err(to_failure)?;
-            let seeds = seeds.into_iter().filter(|seed| seed.is_ipv4() == local.is_ipv4());
-            match client.choose(seeds.collect(), preference).await {
-                Ok(node) => Ok((client, node)),
-                Err(reason) => {
-                    client.close().await;
-                    let hint = match target.url.cluster {
-                        Some(_) => "",
-                        None => ". If the game names its cluster, give that name with --cluster",
-                    };
-                    Err(Failure::Fatal(format!("{}: {}{hint}", target.url, plain(&reason))))
-                }
-            }
-        })?;
+        let (client, node) = runtime.block_on(Client::open(target, preference))?;
         Ok(Self { node, client, runtime })
     }
 
@@ -100,13 +83,36 @@ impl Drop for FleetConnection {
 }
 
 /// Resolves the seeds. The processes of this machine count as seeds.
-async fn resolve_seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
+pub(super) async fn resolve_seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
     let names: Vec<_> = target.local_addresses.iter().chain(&target.url.seeds).cloned().collect();
     let (addresses, failures) = resolve_all(&names).await;
     if addresses.is_empty() { Err(Failure::Fatal(failures.join("; "))) } else { Ok(addresses) }
 }
 
 impl Client {
+    /// Returns a client for the cluster of `target`, and the node that `preference` selects.
+    pub(super) async fn open(
+        target: &Target,
+        preference: NodePreference<'_>,
+    ) -> Result<(Self, Remote), Failure> {
+        let seeds = resolve_seeds(target).await?;
+        let to_failure = |error| Failure::of_meeting(&error);
+        let (socket, local) = lookup::socket_for(&target.url, &seeds).map_err(to_failure)?;
+        let client = Self::new(&target.url, socket).await.map_err(to_failure)?;
+        let seeds = seeds.into_iter().filter(|seed| seed.is_ipv4() == local.is_ipv4());
+        match client.choose(seeds.collect(), preference).await {
+            Ok(node) => Ok((client, node)),
+            Err(reason) => {
+                client.close().await;
+                let hint = match target.url.cluster {
+                    Some(_) => "",
+                    None => ". If the game names its cluster, give that name with --cluster",
+                };
+                Err(Failure::Fatal(format!("{}: {}{hint}", target.url, plain(&reason))))
+            }
+        }
+    }
+
     pub(super) async fn new(url: &Url, socket: UdpSocket) -> Result<Self, rendezvous::Error> {
         let (transport, incoming) = guest_transport(url, socket, OPERATOR_NAME, None).await?;
         Ok(Self { tunnels: Tunnels::new(transport.clone()), transport, _incoming: incoming })
@@ -117,7 +123,7 @@ impl Client {
     }
 
     /// Fetches the status of the seeds, then of the members they list, until a node matches.
-    async fn choose(
+    pub(super) async fn choose(
         &self,
         seeds: Vec<SocketAddr>,
         preference: NodePreference<'_>,
@@ -207,7 +213,11 @@ impl Client {
     }
 
     /// Sends `request`. Returns the stream positioned at the response body, or an error message.
-    async fn request(&self, node: &Remote, request: Request) -> Result<ByteStream, String> {
+    pub(super) async fn request(
+        &self,
+        node: &Remote,
+        request: Request,
+    ) -> Result<ByteStream, String> {
         let stream = self.tunnels.connect(node.id, &node.peer(), SERVICE).await;
         exchange(stream.map_err(|error| error.to_string())?, request, &node.name).await
     }

@@ -76,6 +76,9 @@ pub(super) fn request(
         Request::RecoverDryRun => ("recover/dry-run", Some(("quorate-recover", "yes")), TIMEOUT),
         Request::Backup => ("backup", None, TIMEOUT),
         Request::Rdb => ("backup?format=rdb", None, TIMEOUT),
+        Request::Keys | Request::Monitor | Request::Redis => {
+            return Err(Failure::Usage("the HTTP port does not have this command".to_owned()));
+        }
     };
     Ok(send_checked(&format!("{base}/{path}"), credentials, header, limit)?.into_body())
 }

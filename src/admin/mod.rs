@@ -1,5 +1,5 @@
-//! Operator commands: `status`, `doctor`, `keygen`, `backup`, `restore`, `recover`, `reset` and
-//! `chaos`.
+//! Operator commands: `status`, `doctor`, `keygen`, `cli`, `proxy`, `monitor`, `keys`, `backup`,
+//! `restore`, `recover`, `reset` and `chaos`.
 //!
 //! Shared by the `quorate` program and `npx quorate`. Only `restore` starts a node. Usage errors
 //! are [`Failure::Usage`], all others [`Failure::Fatal`]; each prints one line to standard error.
@@ -7,6 +7,7 @@
 //! | folder | owns |
 //! |---|---|
 //! | `chaos` | a game's real processes under faults, for `quorate chaos` and `quorate/testing` |
+//! | `inspect` | the commands that show the data and the traffic: `cli`, `proxy`, `monitor` and `keys` |
 //!
 //! | where is | place |
 //! |---|---|
@@ -19,6 +20,7 @@ mod connection;
 mod doctor;
 mod fleet;
 pub mod http;
+mod inspect;
 mod recover;
 mod reset;
 mod restore;
@@ -35,9 +37,13 @@ use quorate_net::transport::Secret;
 
 pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Reset, Restore, Status};
 pub use self::chaos::Chaos;
+pub use self::inspect::{Cli, Keys, Monitor, Proxy};
 use crate::node::StartError;
 use crate::node::config::Url;
 use crate::node::rendezvous;
+
+/// ANSI sequence that moves the cursor to the top left and clears the screen.
+const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
 /// The reason a command failed.
 #[derive(Debug)]
@@ -46,6 +52,8 @@ pub enum Failure {
     Usage(String),
     /// The usage was right, but the command failed or the node stopped. Exit code 1.
     Fatal(String),
+    /// The command has failed, and its output says why. Exit code 1.
+    Reported,
 }
 
 impl Failure {
@@ -66,14 +74,18 @@ impl Failure {
     /// Writes the failure to standard error and returns the exit code.
     #[must_use]
     pub fn report(&self) -> u8 {
-        // If standard error is closed, the exit code still reports the failure.
-        drop(writeln!(io::stderr().lock(), "quorate: {}", self.text()));
+        if !matches!(self, Self::Reported) {
+            // If standard error is closed, the exit code still reports the failure.
+            drop(writeln!(io::stderr().lock(), "quorate: {}", self.text()));
+        }
         if matches!(self, Self::Usage(_)) { 2 } else { 1 }
     }
 
     fn text(&self) -> &str {
-        let (Self::Usage(text) | Self::Fatal(text)) = self;
-        text
+        match self {
+            Self::Usage(text) | Self::Fatal(text) => text,
+            Self::Reported => "",
+        }
     }
 }
 
@@ -88,6 +100,10 @@ impl Command {
             Self::Doctor(flags) => doctor::doctor(flags),
             Self::Status(flags) if flags.watch => status::watch(flags),
             Self::Status(flags) => answer(&status::status(flags)?),
+            Self::Cli(cli) => cli.run(),
+            Self::Proxy(proxy) => proxy.run(),
+            Self::Monitor(monitor) => monitor.run(),
+            Self::Keys(keys) => keys.run(),
             Self::Recover(flags) => answer(&recover::recover(flags)?),
             Self::Reset(flags) => answer(&reset::reset(flags, &target::Environment::read())?),
             Self::Backup(flags) => answer(&backup::backup(flags)?),
@@ -131,9 +147,21 @@ fn keygen(hosts: Option<&str>) -> Result<String, Failure> {
 /// # Errors
 /// Fails if standard output cannot be written to.
 pub fn answer(text: &str) -> Result<(), Failure> {
+    answer_bytes(text.as_bytes())
+}
+
+fn answer_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    let result = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-    result.map_err(|error| Failure::Fatal(format!("cannot write to standard output: {error}")))
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
+        // A reader such as `head` has all that it wants.
+        io::ErrorKind::BrokenPipe => Failure::Reported,
+        _kind => Failure::Fatal(format!("cannot write to standard output: {error}")),
+    })
+}
+
+/// Tells the user something on standard error, beside the command's output.
+fn remark(text: &str) {
+    drop(writeln!(io::stderr().lock(), "quorate: {}", plain(text)));
 }
 
 /// Asks the user whether to go on. Without a terminal, nobody can answer.

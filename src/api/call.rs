@@ -8,6 +8,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_cluster::Receipt;
 use quorate_data::command::{Command, Operation, Reply, Request, ScriptCommand};
@@ -33,8 +34,12 @@ pub struct Call<T> {
 }
 
 impl<T: FromValue> Call<T> {
-    pub(super) fn new(node: Node, operation: Result<Operation>, consistency: Consistency) -> Self {
-        let plan = operation.map(|operation| {
+    pub(super) fn new(
+        node: Node,
+        parsed: Result<(Operation, Vec<Bytes>)>,
+        consistency: Consistency,
+    ) -> Self {
+        let plan = parsed.map(|(operation, words)| {
             let (on_error, on_success) = effects(&operation.command);
             let decode: ReplyDecoder<T> = Box::new(move |reply| {
                 let effect = if matches!(reply, Reply::Error(_)) { on_error } else { on_success };
@@ -42,7 +47,7 @@ impl<T: FromValue> Call<T> {
                     .and_then(T::from_value)
                     .map_err(|error| error.with_effect(effect))
             });
-            (Job { request: Request::One(operation), consistency }, decode)
+            (Job { request: Request::One(operation), words: vec![words], consistency }, decode)
         });
         Self { node, plan }
     }

@@ -146,7 +146,7 @@ impl Db {
     /// Sends any keyspace command, as in `db.call(("ZRANGE", "wins", 0, 9, "REV"))`. A blocking
     /// command waits.
     pub fn call<T: FromValue>(&self, words: impl Args) -> Call<T> {
-        self.prepare(encode_args(&words).and_then(|words| self.parse(&words)))
+        self.prepare(encode_args(&words).and_then(|words| Ok((self.parse(&words)?, words))))
     }
 
     /// Runs a Lua script atomically, with `keys` as `KEYS` and `arguments` as `ARGV`. Writes before
@@ -180,14 +180,16 @@ impl Db {
             let draft = Draft { kind: Kind::Channel, channel, payload };
             self.node.pubsub().check(&draft)?;
             let Draft { channel, payload, .. } = draft;
+            let words = vec!["PUBLISH".into(), channel.clone(), payload.clone()];
             let message = Message { is_sharded: false, channel, payload };
-            Ok(Command::Publish(PublishCommand::Send(message)))
+            Ok((Command::Publish(PublishCommand::Send(message)), words))
         };
         self.prepare(command())
     }
 
-    fn prepare<T: FromValue>(&self, command: Result<Command>) -> Call<T> {
-        Call::new(self.node.clone(), command.and_then(|it| self.operation(it)), self.consistency)
+    fn prepare<T: FromValue>(&self, parsed: Result<(Command, Vec<Bytes>)>) -> Call<T> {
+        let parsed = parsed.and_then(|(command, words)| Ok((self.operation(command)?, words)));
+        Call::new(self.node.clone(), parsed, self.consistency)
     }
 
     fn operation(&self, command: Command) -> Result<Operation> {

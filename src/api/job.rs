@@ -5,6 +5,7 @@
 
 use std::future::pending;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_cluster::Receipt;
 use quorate_data::command::reply::Message;
@@ -13,6 +14,7 @@ use quorate_net::pubsub::Kind;
 use tokio::time::{sleep, timeout};
 
 use super::{Error, ErrorKind, Result};
+use crate::node::traffic::TimedBatch;
 use crate::node::{self, Consistency, Interrupt, Node};
 
 /// One command or transaction that is ready to be sent.
@@ -20,10 +22,22 @@ use crate::node::{self, Consistency, Interrupt, Node};
 pub(super) struct Job {
     pub(super) request: Request,
     /// Ignored for writes.
+    /// The caller's words for each operation of the request.
+    pub(super) words: Vec<Vec<Bytes>>,
     pub(super) consistency: Consistency,
 }
 
 impl Job {
+    /// Reports the job's commands to the node's monitors and counters.
+    pub(super) fn add_to(&self, batch: &mut TimedBatch) {
+        let databases = self.request.as_slice().iter().map(|it| it.database);
+        let commands = databases.zip(self.words.iter().map(Vec::as_slice));
+        match self.request {
+            Request::One(_) => commands.for_each(|(database, words)| batch.add(database, words)),
+            Request::Transaction { .. } => batch.add_transaction(commands),
+        }
+    }
+
     pub(super) const fn is_blocking(&self) -> bool {
         matches!(&self.request, Request::One(operation) if operation.command.is_blocking())
     }
@@ -40,6 +54,10 @@ impl Job {
     /// Runs the job. Returns its reply, with a receipt for a blocking pop.
     pub(super) async fn run(self, node: &Node) -> Result<(Reply, Option<Receipt>)> {
         ready(node).await?;
+        let mut batch = node.traffic().begin();
+        self.add_to(&mut batch);
+        // The wait of a blocking command does not make it slow.
+        let _timed = Some(batch).filter(|_| !self.is_blocking());
         if self.is_local() && !self.is_blocking() {
             let mut replies = node.read(&[self.request], Consistency::Local).await?;
             return Ok((replies.pop().ok_or(node::Error::Stopped)?, None));

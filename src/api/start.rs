@@ -11,8 +11,8 @@ use quorate_base::task;
 
 use crate::node::config::{self, File, Url};
 use crate::node::rendezvous;
-use crate::node::{Config, Node};
-use crate::server::{Ports, http};
+use crate::node::{Config, Node, StartError};
+use crate::server::{Ports, http, resp};
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -29,6 +29,24 @@ pub fn read_config_file(path: &Path) -> io::Result<String> {
         )));
     }
     codec::text::decode(&bytes).map_err(io::Error::other)
+}
+
+impl Node {
+    /// Starts a node that bootstraps a cluster, joins one through its seeds, or waits for
+    /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
+    ///
+    /// This call uses only `config`. Unlike [`Node::builder`], it ignores `QUORATE_URL` and
+    /// `QUORATE_STORE`, and keeps nothing on the machine unless `config` has a data folder. Under
+    /// `quorate chaos`, a node with seeds or credentials joins the test fleet.
+    ///
+    /// # Errors
+    /// Fails if the configuration, a file it names, the data folder or the cluster port is
+    /// unusable.
+    pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(
+            async move { Self::start_with_config(config).await.inspect(resp::serve_operators) },
+        )
+    }
 }
 
 /// Where a node looks for its cluster if the caller passes no URL.
@@ -146,7 +164,7 @@ impl Discovery {
                 error = task::lack_of_threads() => Err(rendezvous::Error::Stopped(format!(
                     "it cannot create a thread: {error}. Raise the limit on this process's threads, such as the container's pids limit"
                 ))),
-                started = start => started,
+                started = start => started.inspect(resp::serve_operators),
             }
         })
     }

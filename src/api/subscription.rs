@@ -78,6 +78,8 @@ impl Db {
             return Err(Error::new(ErrorKind::Invalid, "ERR a subscription needs a channel"));
         }
         job::ready(&self.node).await?;
+        let command = if kind == Kind::Pattern { "psubscribe" } else { "subscribe" };
+        self.node.traffic().record_with(0, command, || names.clone());
         let subscriber = self.node.subscriber();
         let subscriptions =
             names.iter().map(|name| subscriber.subscribe_with(kind, name, Policy::DropOldest));

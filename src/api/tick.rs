@@ -250,6 +250,8 @@ async fn run_batch(node: &Node, batch: Vec<QueuedCall>) {
     if batch.is_empty() {
         return;
     }
+    let mut timed = node.traffic().begin();
+    batch.iter().for_each(|it| it.job.add_to(&mut timed));
     let parts = batch.into_iter().map(|it| (it.job.request, (it.on_reply, it.permit)));
     let (requests, callbacks): (Vec<_>, Vec<_>) = parts.unzip();
     for (reply, (on_reply, permit)) in job::execute(node, requests).await.into_iter().zip(callbacks)

@@ -4,6 +4,7 @@
 
 use std::vec;
 
+use bytes::Bytes;
 use quorate_data::command::{Command, Operation, Reply, Request, Watched};
 
 use super::argument::encode_args;
@@ -14,6 +15,8 @@ use crate::node::Node;
 
 /// Consumes one reply per call and converts the replies to the typed result.
 type Splitter<T> = Box<dyn FnOnce(&mut vec::IntoIter<Reply>) -> Result<T> + Send>;
+/// The operations of a transaction, and the caller's words for each.
+type Operations = (Vec<Operation>, Vec<Vec<Bytes>>);
 
 /// The calls of a transaction: one [`Call`], or a tuple or a `Vec` of them. The results have the
 /// same shape.
@@ -23,7 +26,7 @@ pub trait Calls {
 
     /// Appends the calls' operations. Fails if a call does not belong to `node`.
     #[doc(hidden)]
-    fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<Self::Output>>;
+    fn join(self, node: &Node, operations: &mut Operations) -> Result<Splitter<Self::Output>>;
 }
 
 /// Keys that must stay unchanged for a transaction to take effect. Created by [`Db::watch`].
@@ -84,6 +87,7 @@ impl Db {
         let words = encode_args(&("EXISTS", &keys))?;
         Command::check_keys(&words, self.node.key_max())?;
         ready(&self.node).await?;
+        self.node.traffic().record_with(database, "watch", || keys.clone());
         let revision = self.node.watch(database, &keys).await;
         let revision = revision.map_err(|error| Error::from(error).with_effect(Effect::None))?;
         let watched = keys.into_iter().map(|key| Watched { database, key, revision }).collect();
@@ -95,8 +99,9 @@ impl Db {
         watched: Vec<Watched>,
         calls: C,
     ) -> Result<(Job, ReplyDecoder<Option<C::Output>>)> {
-        let mut operations = Vec::new();
+        let mut operations = Operations::default();
         let split = calls.join(&self.node, &mut operations)?;
+        let (operations, words) = operations;
         let writes = operations.iter().any(|operation| operation.command.is_write());
         let effect = if writes { Effect::Applied } else { Effect::None };
         let read = Box::new(move |reply| {
@@ -108,7 +113,7 @@ impl Db {
         });
         let request = Request::Transaction { watched, operations };
         let consistency = self.consistency;
-        Ok((Job { request, consistency }, read))
+        Ok((Job { request, words, consistency }, read))
     }
 }
 
@@ -126,12 +131,13 @@ fn incomplete_reply() -> Error {
 impl<T: Send + 'static> Calls for Call<T> {
     type Output = T;
 
-    fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<T>> {
+    fn join(self, node: &Node, operations: &mut Operations) -> Result<Splitter<T>> {
         let (job, read) = self.into_parts(node)?;
         let Request::One(operation) = job.request else {
             return Err(Error::new(ErrorKind::Invalid, "ERR transactions cannot be nested"));
         };
-        operations.push(operation);
+        operations.0.push(operation);
+        operations.1.extend(job.words);
         Ok(Box::new(|replies| read(replies.next().ok_or_else(incomplete_reply)?)))
     }
 }
@@ -139,7 +145,7 @@ impl<T: Send + 'static> Calls for Call<T> {
 impl<C: Calls> Calls for Vec<C> {
     type Output = Vec<C::Output>;
 
-    fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<Self::Output>> {
+    fn join(self, node: &Node, operations: &mut Operations) -> Result<Splitter<Self::Output>> {
         let splitters = self.into_iter().map(|calls| calls.join(node, operations));
         let splitters = splitters.collect::<Result<Vec<_>>>()?;
         Ok(Box::new(|replies| splitters.into_iter().map(|split| split(replies)).collect()))
@@ -156,7 +162,7 @@ macro_rules! tuples {
             fn join(
                 self,
                 node: &Node,
-                operations: &mut Vec<Operation>,
+                operations: &mut Operations,
             ) -> Result<Splitter<Self::Output>> {
                 let ($first, $($rest,)*) = self;
                 let $first = $first.join(node, operations)?;

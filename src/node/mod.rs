@@ -19,6 +19,8 @@
 // | `game_rooms` | searches for game rooms, the lock of a join, and counts of clients that stay out of the log |
 // | `redis_clients` | users, the addresses of the ports, notifications, eviction, RDB files, and scripts that publish |
 // | `monitoring` | building the status, measurements, and the operator's requests |
+// | `traffic` | the commands of all interfaces: their counts, `MONITOR` and `SLOWLOG` |
+// | `browse` | the keys by prefix, and a value in pages, for the operator |
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
 // | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that goes out of service |
@@ -41,6 +43,7 @@
 // | the search and the lock of a Colyseus join | `src/node/game_rooms/matchmaking.rs` |
 // | a read of a light node | `src/node/calls/queries.rs`; how others find its ports: `src/node/redis_clients/ports.rs` |
 
+pub(crate) mod browse;
 pub(crate) mod calls;
 pub mod causes;
 pub mod config;
@@ -63,12 +66,15 @@ pub mod rendezvous;
 pub mod status;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod traffic;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use quorate_base::ids::NodeId;
-use quorate_base::time::Timestamp;
+use quorate_base::time::{Clock, Timestamp};
 use quorate_cluster::Consensus;
 #[doc(inline)]
 pub use quorate_cluster::{DurableError, Recovered, Refusal};
@@ -130,6 +136,7 @@ pub use self::redis_clients::redis_endpoints::RedisEndpoint;
 use self::redis_clients::redis_endpoints::RedisEndpoints;
 use self::redis_clients::users::Acl;
 pub use self::status::Status;
+use self::traffic::Traffic;
 
 /// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`],
 /// even if all clones are dropped.
@@ -182,6 +189,9 @@ struct Inner {
 
     // Monitoring.
     latencies: LatencyHistogram,
+    traffic: Arc<Traffic>,
+    /// How an operator's Redis connection is served, which a higher layer defines.
+    redis_service: OnceLock<monitoring::operator::RedisService>,
     events: Arc<EventBus>,
     recorder: Arc<Recorder>,
     overview: Arc<Overview>,
@@ -240,6 +250,17 @@ impl Node {
 impl Node {
     pub(crate) fn consensus(&self) -> &Consensus {
         &self.0.handles.consensus
+    }
+
+    /// Returns the place where an interface reports the commands of its callers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn traffic(&self) -> &Arc<Traffic> {
+        &self.0.traffic
+    }
+
+    pub(crate) fn uptime(&self) -> Duration {
+        Clock::system().now().since(self.0.started)
     }
 
     pub(crate) fn life(&self) -> &LifeWatch {

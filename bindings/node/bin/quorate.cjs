@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// `npx quorate`: status, doctor, keygen, backup, restore, recover, reset, chaos and rehearse.
+// `npx quorate`: status, doctor, keygen, cli, proxy, monitor, keys, backup, restore, recover, reset, chaos and rehearse.
 // The addon shares all but the last with the `quorate` program.
 "use strict";
 
@@ -8,12 +8,16 @@ const { entriesOf, readEnvFile } = require("../lib/process/variables.cjs");
 /** The variables that are taken from a `.env` file. */
 const SETTING = /^(QUORATE_|AWS_|SSL_CERT_|TMPDIR$|XDG_STATE_HOME$)/;
 
+/** The commands that take their fleet from a `.env` file, as the game does. */
+const READS_FILE = ["status", "doctor", "cli", "proxy", "monitor", "keys", "backup"];
+/** The commands that replace or delete a whole state. A file must not redirect them to a real fleet. */
+const IGNORES_FILE = ["restore", "recover", "reset"];
+
 /** Returns the value that chooses the fleet. An empty one chooses none. @param {NodeJS.ProcessEnv} variables */
 const fleetOf = ({ QUORATE_URL, QUORATE_SECRET }) => QUORATE_URL || (QUORATE_SECRET ?? QUORATE_URL);
 
 /**
- * Returns the environment of a command. `status` and `doctor` add the settings of the `.env` file that the game would
- * load. Commands that write do not, so that a file cannot redirect them to a real fleet.
+ * Returns the environment of a command. Most commands add the settings of the `.env` file that the game would load.
  *
  * @param {string[]} words
  * @returns {NodeJS.ProcessEnv}
@@ -21,14 +25,14 @@ const fleetOf = ({ QUORATE_URL, QUORATE_SECRET }) => QUORATE_URL || (QUORATE_SEC
 function environment([command, ...flags]) {
   const { env } = process;
   const hasTarget = env.QUORATE_TEST_FLEET || flags.some((flag) => /quorate:\/\/|^--http\b/.test(flag));
-  if (hasTarget || !["status", "doctor", "backup", "restore", "recover", "reset"].includes(command)) return env;
+  if (hasTarget || ![...READS_FILE, ...IGNORES_FILE].includes(command)) return env;
   for (const file of [`.env.${env.NODE_ENV || "development"}`, ".env"]) {
     const found = readEnvFile(".", file);
     const names = Object.keys(found).filter((name) => SETTING.test(name) && found[name] && env[name] === undefined);
     // The store and the credentials in the file belong to the fleet that it names.
     const isOtherFleet = fleetOf(found) && fleetOf(env) !== undefined && fleetOf(found) !== fleetOf(env);
     if (isOtherFleet || !names.some((name) => /^QUORATE_(URL|SECRET|STORE|RENDEZVOUS)$/.test(name))) continue;
-    if (command !== "status" && command !== "doctor") {
+    if (IGNORES_FILE.includes(command)) {
       console.error(`quorate: ${command} does not read ${file}; export its variables if you mean that fleet`);
       return env;
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate::Node;
+use quorate::node::traffic::TimedBatch;
 use quorate::node::{self, Claim, Interrupt};
 use quorate::presence::{self, Asked, ClusterPresence, Pipeline, Presence as _};
 use quorate::pubsub::{Kind, RequestError};
@@ -63,6 +64,7 @@ pub(crate) enum Call {
     /// A Redis command.
     Command {
         command: ParseResult,
+        words: Vec<Bytes>,
         flags: CallFlags,
         size: usize,
         /// Whether it takes constant or logarithmic time.
@@ -71,6 +73,7 @@ pub(crate) enum Call {
     /// Several commands that run atomically.
     Transaction {
         commands: Vec<ParseResult>,
+        words: Vec<Vec<Bytes>>,
         flags: CallFlags,
     },
     /// A presence command or transaction.
@@ -191,7 +194,7 @@ impl Call {
             Ok(class) if flags.is_presence() => {
                 Self::Presence { request: Asked::one(words), class, flags, size, is_fast }
             }
-            Ok(_) | Err(_) => Self::Command { command, flags, size, is_fast },
+            Ok(_) | Err(_) => Self::Command { command, words, flags, size, is_fast },
         }
     }
 
@@ -201,8 +204,23 @@ impl Call {
             let request = Asked::transaction(commands);
             return Self::Presence { request, class: Class::Write, flags, size, is_fast: false };
         }
-        let commands = commands.iter().map(|words| limits.parse(words)).collect();
-        Self::Transaction { commands, flags }
+        let parsed = commands.iter().map(|words| limits.parse(words)).collect();
+        Self::Transaction { commands: parsed, words: commands, flags }
+    }
+
+    /// Reports a command or a transaction to the node's monitors and counters, in `batch` unless it
+    /// may block. The presence, the driver and the claims report their calls themselves.
+    pub(crate) fn observe(&self, node: &Node, batch: &mut Option<TimedBatch>) {
+        let begin = || node.traffic().begin();
+        if let Self::Command { words, flags, .. } = self {
+            match self.class() == Class::Unordered {
+                true => node.traffic().record(flags.database, words),
+                false => batch.get_or_insert_with(begin).add(flags.database, words),
+            }
+        } else if let Self::Transaction { words, flags, .. } = self {
+            let commands = words.iter().map(|words| (flags.database, words.as_slice()));
+            batch.get_or_insert_with(begin).add_transaction(commands);
+        }
     }
 
     pub(crate) fn class(&self) -> Class {
@@ -233,7 +251,7 @@ impl Call {
         let (commands, flags) = if let Self::Presence { request, class, flags, .. } = self {
             let is_wanted = *class == Class::Write && !flags.is_internal();
             return is_wanted.then(|| presence.request_of(request))?;
-        } else if let Self::Transaction { commands, flags } = self {
+        } else if let Self::Transaction { commands, flags, .. } = self {
             (&commands[..], *flags)
         } else if let Self::Command { command, flags, .. } = self {
             (std::slice::from_ref(command), *flags)
@@ -458,7 +476,19 @@ pub(crate) async fn request(
     }
 }
 
+/// Reports the beginning or the end of a subscription to the node's monitors and counters.
+pub(crate) fn observe_subscription(node: &Node, kind: Kind, name: &Bytes, is_subscribed: bool) {
+    let command = match (kind == Kind::Pattern, is_subscribed) {
+        (false, true) => "subscribe",
+        (false, false) => "unsubscribe",
+        (true, true) => "psubscribe",
+        (true, false) => "punsubscribe",
+    };
+    node.traffic().record_with(0, command, || vec![name.clone()]);
+}
+
 pub(crate) async fn channels(node: Node, pattern: Bytes) -> Value {
+    node.traffic().record_with(0, "pubsub|channels", || vec![pattern.clone()]);
     let channels = node.channels(Kind::Channel, Some(pattern)).await;
     Value::Array(channels.into_iter().map(Value::Text).collect())
 }

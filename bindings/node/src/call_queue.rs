@@ -429,6 +429,8 @@ impl CallQueue {
                 self.pending.iter().take(len).map(|job| self.permanent_write(job).is_some());
             (are_permanent.collect(), self.node.serving_formation())
         });
+        let mut timed = None;
+        self.pending.iter().take(len).for_each(|job| job.call.observe(&self.node, &mut timed));
         let numbers = self.pending.drain(..len).map(|job| job.number).collect();
         self.awaited_writes += usize::from(holds_messages);
         match class {
@@ -440,7 +442,7 @@ impl CallQueue {
         // pops and requests are exempt, since they may wait indefinitely.
         let hold = (class != Class::Unordered).then(|| self.port.liveness.hold());
         let completion = future.map(move |values| {
-            drop(hold);
+            drop((hold, timed));
             Completion { class, holds_messages, numbers, values, permanent }
         });
         if class == Class::Write {
@@ -457,7 +459,7 @@ impl CallQueue {
             Call::Command { command, flags, .. } => {
                 Err(call::command(node, command, flags, waited).boxed())
             }
-            Call::Transaction { commands, flags } => {
+            Call::Transaction { commands, flags, .. } => {
                 Err(call::transaction(node, commands, flags, waited).boxed())
             }
             Call::Wait { words } => Err(call::wait(self.presence.clone(), words).boxed()),
@@ -471,8 +473,12 @@ impl CallQueue {
             Call::Publish { channel, payload, count } => {
                 listen::publish(&node, &self.presence, &channel, payload, count)
             }
-            Call::Subscribe { kind, name } => listen::subscribe(&self.subscriber, kind, &name),
+            Call::Subscribe { kind, name } => {
+                call::observe_subscription(&node, kind, &name, true);
+                listen::subscribe(&self.subscriber, kind, &name)
+            }
             Call::Unsubscribe { kind, name } => {
+                call::observe_subscription(&node, kind, &name, false);
                 Ok(Value::Boolean(self.subscriber.unsubscribe(kind, &name)))
             }
             Call::Channels { pattern } => Err(call::channels(node, pattern).boxed()),

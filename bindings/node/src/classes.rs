@@ -506,6 +506,7 @@ impl NativeCallQueue {
         let reply = node.try_read(&[request])?.pop()?;
         Some(Value::from_reply(reply, flags.as_buffers()))
             .filter(|it| !matches!(it, Value::Error(_)))
+            .inspect(|_| node.traffic().record(self.database, words))
     }
 
     fn limits(&self) -> Limits {
@@ -645,11 +646,15 @@ impl NativeCallQueue {
     pub fn try_set_subscribed(&self, name: Word, is_subscribed: bool) -> bool {
         let Some(subscriber) = self.subscriber.get().and_then(Weak::upgrade) else { return false };
         let (_context, name) = (runtime().map(Runtime::enter), bytes(name));
-        if is_subscribed {
+        let is_done = if is_subscribed {
             subscriber.subscribe_with(Kind::Channel, &name, Policy::DropOldest).is_ok()
         } else {
             subscriber.unsubscribe(Kind::Channel, &name)
+        };
+        if is_done && let Stage::Ready(node) = &*self.stage.borrow() {
+            crate::call::observe_subscription(node, Kind::Channel, &name, is_subscribed);
         }
+        is_done
     }
 
     /// Enqueues a save of the claim `number`, or its end if there is no `state`. Resolves to false

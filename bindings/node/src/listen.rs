@@ -67,6 +67,7 @@ pub(crate) fn publish(
     }
     if matches!(count, Count::Exact) {
         let value = |it: Reach| if it.is_whole { Value::number(it.count) } else { Value::Null };
+        node.traffic().record_message("publish", channel, &payload);
         return match node.pubsub().publish_reaching(Kind::Channel, channel, payload) {
             Ok(reach) => Err(reach.map(value).boxed()),
             Err(error) => Ok(error_value(&error)),

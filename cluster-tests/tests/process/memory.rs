@@ -167,7 +167,7 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
 
     wait_for("a warning", FORM_DEADLINE, || async {
         let log = node.process.log();
-        log.contains("the largest keys are '").then_some(()).ok_or_else(|| Failure::new(log))
+        log.contains("the largest prefixes are '").then_some(()).ok_or_else(|| Failure::new(log))
     })
     .await?;
     let (_, metrics) = http_get(node.http, "/metrics").await?;

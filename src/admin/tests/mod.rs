@@ -23,16 +23,16 @@ use crate::node::{Config, Node};
 use crate::server::Ports;
 
 /// One machine with its nodes.
-struct Machine {
-    runtime: Runtime,
-    environment: Environment,
+pub(super) struct Machine {
+    pub(super) runtime: Runtime,
+    pub(super) environment: Environment,
     folder: tempfile::TempDir,
     /// Bound and not listening, so that it refuses connections and no other program gets its port.
     _closed: tokio::net::TcpSocket,
 }
 
 impl Machine {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(any_port()).unwrap();
@@ -42,7 +42,7 @@ impl Machine {
         Self { runtime: runtime().unwrap(), environment, folder, _closed: closed }
     }
 
-    fn start(&self, cluster: &str, name: &str, options: Options) -> Node {
+    pub(super) fn start(&self, cluster: &str, name: &str, options: Options) -> Node {
         let mut config = Config::default();
         config.node.name = Some(name.parse().unwrap());
         self.runtime
@@ -83,7 +83,7 @@ fn any_port() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
 }
 
-fn parse(line: &str) -> Result<Command, clap::Error> {
+pub(super) fn parse(line: &str) -> Result<Command, clap::Error> {
     Arguments::try_parse_from(format!("quorate {line}").split_whitespace()).map(|it| it.command)
 }
 

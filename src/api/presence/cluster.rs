@@ -24,6 +24,7 @@ use super::request::{ParsedRequest, parse};
 use super::retry::{self, Batch};
 use super::{Asked, Config, Error, Pipeline, Presence, Subscription, typed_reply};
 use crate::node::calls::bind::Patterns;
+use crate::node::traffic::TimedBatch;
 use crate::node::{self, Interrupt, Node};
 
 /// A presence backed by a cluster node. Clones are cheap and share state; several presences may use
@@ -64,7 +65,8 @@ struct ClusterUpstream {
 }
 
 impl Upstream for ClusterUpstream {
-    fn subscribe(&self, _topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>> {
+    fn subscribe(&self, topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>> {
+        self.node.traffic().record_with(0, "subscribe", || vec![topic.clone()]);
         let node = self.node.clone();
         let limit = self.retry_timeout;
         async move {
@@ -75,7 +77,9 @@ impl Upstream for ClusterUpstream {
         .boxed()
     }
 
-    fn unsubscribe(&self, _topic: &Bytes) {}
+    fn unsubscribe(&self, topic: &Bytes) {
+        self.node.traffic().record_with(0, "unsubscribe", || vec![topic.clone()]);
+    }
 }
 
 async fn ready(node: &Node, budget: &mut RetryBudget) -> Result<(), Error> {
@@ -181,16 +185,19 @@ impl ClusterPresence {
         &self,
         pipeline: &mut Pipeline,
         waited: Duration,
-        calls: impl Iterator<Item = &'a Asked>,
+        asked: impl Iterator<Item = &'a Asked> + Clone,
     ) -> Option<BoxFuture<'static, Vec<Result<Reply, Error>>>> {
         self.ensure_open().ok()?;
-        let calls: Vec<_> = calls.map(|call| self.parse(call).ok()).collect::<Option<_>>()?;
+        let calls: Vec<_> =
+            asked.clone().map(|call| self.parse(call).ok()).collect::<Option<_>>()?;
         let budget = RetryBudget::with_spent(waited, self.inner.retry_timeout);
         let mut batch = Batch::new(calls.into_iter(), budget);
         let (sequence, deadline) = (Some(pipeline.sequence.clone()), self.deadline(&batch));
         let started = self.node().try_start_in(sequence, batch.requests().collect(), deadline)?;
         let (presence, attempt) = (self.clone(), pipeline.add());
+        let timed = self.observe(asked);
         Some(Box::pin(async move {
+            let _timed = timed;
             let replies = batch.budget.charge(started).await;
             retry::record([&mut batch], replies);
             if batch.has_succeeded() {
@@ -207,6 +214,20 @@ impl ClusterPresence {
             presence.retry(retried.into()).await;
             answers.await
         }))
+    }
+
+    /// Reports calls to the node's monitors and counters.
+    fn observe<'a>(&self, calls: impl Iterator<Item = &'a Asked>) -> TimedBatch {
+        let mut batch = self.node().traffic().begin();
+        for call in calls {
+            let commands = call.commands.iter().map(|words| (self.database, words.as_slice()));
+            if call.is_transaction {
+                batch.add_transaction(commands);
+            } else {
+                commands.for_each(|(database, words)| batch.add(database, words));
+            }
+        }
+        batch
     }
 
     fn deadline(&self, batch: &Batch) -> Instant {
@@ -300,6 +321,7 @@ impl Presence for ClusterPresence {
         if let Err(error) = ready(&self.inner.node, &mut budget).await {
             return calls.iter().map(|_| Err(error.clone())).collect();
         }
+        let _timed = self.observe(calls.iter());
         let all: Vec<_> = calls.iter().map(|call| self.parse(call)).collect();
         let batch = Batch::new(all.iter().flatten().cloned(), budget);
         let mut answers = self.execute_with_retry(batch).await.into_iter();
@@ -312,6 +334,7 @@ impl Presence for ClusterPresence {
 
     async fn wait(&self, words: Vec<Bytes>) -> Result<Reply, Error> {
         self.ensure_open()?;
+        self.node().traffic().record(self.database, &words);
         match parse(&words, self.inner.node.key_max()) {
             Ok(command) => {
                 let binding = if self.binds(&command) { Binding::Node } else { Binding::None };
@@ -334,6 +357,7 @@ impl Presence for ClusterPresence {
     async fn publish(&self, topic: &str, payload: Bytes) -> Result<(), Error> {
         self.ensure_open()?;
         ready(&self.inner.node, &mut RetryBudget::new(self.inner.retry_timeout)).await?;
+        self.node().traffic().record_message("publish", topic.as_bytes(), &payload);
         self.inner.calls.publish(topic.as_bytes(), payload).map_err(Error::from)
     }
 
@@ -341,6 +365,7 @@ impl Presence for ClusterPresence {
         self.ensure_open()?;
         ready(&self.inner.node, &mut RetryBudget::new(self.inner.retry_timeout)).await?;
         let pattern = Bytes::copy_from_slice(pattern.as_bytes());
+        self.node().traffic().record_with(0, "pubsub|channels", || vec![pattern.clone()]);
         let channels = self.inner.node.channels(Kind::Channel, Some(pattern)).await;
         Ok(channels.iter().map(typed_reply::text).collect())
     }

@@ -7,6 +7,7 @@ mod messages;
 mod release;
 mod store;
 mod tick;
+mod traffic;
 mod trial;
 
 use std::time::Duration;

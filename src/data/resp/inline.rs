@@ -9,8 +9,8 @@ use bytes::Bytes;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct QuoteError;
 
-/// Like [`split`], but returns `None` if the quotes are unbalanced.
-pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Bytes>> {
+/// Splits a line into words as redis-cli does. Returns `None` if the quotes are unbalanced.
+pub fn split_words(line: &[u8]) -> Option<Vec<Bytes>> {
     split(line).ok()
 }
 

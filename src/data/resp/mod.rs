@@ -14,6 +14,6 @@ mod tests;
 
 pub use self::decode::{Decoder, Limits, ProtocolError};
 pub use self::encode::{Encoder, Version};
-pub(crate) use self::inline::split_words;
+pub use self::inline::split_words;
 pub use self::value::split_reply;
 pub use self::value::{Value, ValueError, decode_value};

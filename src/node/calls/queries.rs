@@ -37,6 +37,8 @@ use super::quorum::Quorum;
 use super::reads::{Read, Watch};
 use super::removals::OwnsAlone;
 use super::streams::{AwaitEntries, ReadStreams};
+use crate::node::browse::prefixes::ListKeys;
+use crate::node::browse::value::ReadKey;
 use crate::node::game_rooms::deferred::AwaitCounts;
 use crate::node::game_rooms::matchmaking::MatchRoom;
 use crate::node::game_rooms::rooms::{
@@ -116,6 +118,8 @@ queries! {
     SearchTable,
     TableSessions,
     MatchRoom,
+    ListKeys,
+    ReadKey,
 }
 
 /// Why a gateway has no answer.

@@ -66,6 +66,7 @@ use crate::node::redis_clients::port_auth::PortAuth;
 use crate::node::redis_clients::ports::Ports;
 use crate::node::redis_clients::redis_endpoints::RedisEndpoints;
 use crate::node::redis_clients::users::Acl;
+use crate::node::traffic::Traffic;
 use crate::node::{Config, Inner, Node, StartError, overview};
 
 /// A node's external dependencies, which a simulation can replace.
@@ -102,17 +103,10 @@ impl Footing {
 }
 
 impl Node {
-    /// Starts a node that bootstraps a cluster, joins one through its seeds, or waits for
-    /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
-    ///
-    /// This call uses only `config`. Unlike [`Node::builder`], it ignores `QUORATE_URL` and
-    /// `QUORATE_STORE`, and keeps nothing on the machine unless `config` has a data folder. Under
-    /// `quorate chaos`, a node with seeds or credentials joins the test fleet.
-    ///
-    /// # Errors
-    /// Fails if the configuration, a file it names, the data folder or the cluster port is
-    /// unusable.
-    pub fn start(mut config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+    /// Does the work of [`Node::start`] that belongs to this layer.
+    pub(crate) fn start_with_config(
+        mut config: Config,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let mut copy = copy_variable()?;
             if let Some(url) = Url::of_test_fleet()?.filter(|_| config.has_peers()) {
@@ -269,7 +263,9 @@ impl Inner {
             room_draws: 0.into(),
             caching: Caching::new(&handles, &counts),
             idle_times: Arc::new(IdleTimeService::new(&handles, &copy, &streams)),
-            dumps: Dumps::new(dump_path, clock),
+            dumps: Dumps::new(dump_path, clock.clone()),
+            traffic: Arc::new(Traffic::new(clock)),
+            redis_service: OnceLock::new(),
             local_claims: LocalClaims::new(&handles, &events, &recorder),
             vacancies: VacancyReader::new(&handles, started),
             rooms: Arc::new(RoomIndex::new(&handles, &copy, &counts)),

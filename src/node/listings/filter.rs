@@ -119,6 +119,18 @@ impl Search {
         Self { conditions: conditions.0.clone(), order: order.collect(), is_first_only: false }
     }
 
+    /// Returns each condition as `field=value`, for a monitor.
+    pub(crate) fn conditions_text(&self) -> Vec<bytes::Bytes> {
+        let text = |(field, value): &(String, Scalar)| match value {
+            Scalar::Null => format!("{field}=null"),
+            Scalar::Bool(flag) => format!("{field}={flag}"),
+            Scalar::Number(number) => format!("{field}={number}"),
+            Scalar::Text(text) => format!("{field}={text}"),
+            Scalar::Object | Scalar::Array | Scalar::Units(_) => format!("{field}=(object)"),
+        };
+        self.conditions.iter().map(|it| text(it).into()).collect()
+    }
+
     /// Returns a search for the first matching row.
     pub(crate) fn first(conditions: &Conditions, sort: &Sort) -> Self {
         Self { is_first_only: true, ..Self::all(conditions, sort) }

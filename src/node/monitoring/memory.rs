@@ -1,21 +1,20 @@
 //! Warns the operator when the cluster's data is close to its memory limit, and names the largest
-//! keys. It also says where that limit comes from.
+//! prefixes. It also says where that limit comes from.
 //!
-//! `keyspace/cost/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no
-//! lock.
+//! `keyspace/cost/quota.rs` enforces the limit.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use quorate_base::task;
 use quorate_base::time::beat;
 use quorate_cluster::Consensus;
 use quorate_data::command::settings::Setting;
 use quorate_data::command::{Error, Reply};
-use quorate_data::keyspace::{KeySize, Usage};
+use quorate_data::keyspace::Usage;
 use tokio::time::Instant;
 
+use crate::node::browse::prefixes::{ListKeys, Row};
 use crate::node::game_rooms::rooms::RoomIndex;
 use crate::node::handles::Handles;
 use crate::node::lifetime::life_watch::LifeWatch;
@@ -28,17 +27,17 @@ const CLEAR_PERCENT: u64 = 70;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const WARN_INTERVAL: Duration = Duration::from_secs(600);
 
-const LOGGED_KEYS_MAX: usize = 5;
-const LOGGED_KEY_BYTES_MAX: usize = 80;
+const LOGGED_PREFIXES_MAX: usize = 5;
 
 fn has_reached(usage: Usage, percent: u64) -> bool {
     usage.limit.is_some_and(|limit| usage.used.saturating_mul(100) >= limit.saturating_mul(percent))
 }
 
-fn format_keys(keys: &[KeySize]) -> String {
-    let parts = keys.iter().map(|KeySize { database, key, kind, bytes }| {
-        let name = key.get(..LOGGED_KEY_BYTES_MAX).unwrap_or(key).escape_ascii();
-        format!("'{name}' ({kind} in database {database}, {})", ByteSize(*bytes))
+fn format_prefixes(rows: &[Row]) -> String {
+    let parts = rows.iter().take(LOGGED_PREFIXES_MAX).map(|row| {
+        let Row { database, keys, bytes, .. } = row;
+        let keys = if *keys == 1 { "1 key".to_owned() } else { format!("{keys} keys") };
+        format!("'{}' ({keys} in database {database}, {})", row.label(), ByteSize(*bytes))
     });
     parts.collect::<Vec<_>>().join(", ")
 }
@@ -111,14 +110,13 @@ impl MemoryWatch {
     }
 
     async fn warn_of_size(&self, used: u64, limit: u64) {
-        let keys = self.consensus.all_keys();
-        let largest = task::spawn_blocking(move || keys.largest(LOGGED_KEYS_MAX)).await;
+        let listing = ListKeys::default().run_on(&self.consensus).await.unwrap_or_default();
+        let largest = format_prefixes(&listing.rows);
         let percent = used.saturating_mul(100) / limit.max(1);
         let text = format!("the state has {} of {} ({percent} %)", ByteSize(used), ByteSize(limit));
         tracing::warn!(
-            "{text}; at the limit, writes that add data get OOM errors; delete keys or raise cluster.state_max{}; the largest keys are {}",
-            origin_of_limit(&self.consensus),
-            format_keys(&largest.unwrap_or_default())
+            "{text}; at the limit, writes that add data get OOM errors; delete keys or raise cluster.state_max{}; the largest prefixes are {largest}; `quorate keys` shows more",
+            origin_of_limit(&self.consensus)
         );
         self.recorder.record_trouble("state size", text);
     }

@@ -1,9 +1,11 @@
-//! Answers the command line tool's requests for the status, a backup or a recovery. They arrive on
-//! the port that the nodes use among themselves, so a node needs no HTTP port for them.
+//! Answers the requests of the command line tool. They arrive on the port that the nodes use among
+//! themselves, so a node needs neither an HTTP port nor a Redis port for them.
 //!
 //! ```text
 //! request: one line of text          answer: 0 and the body, or 1 and the reason for a refusal; then the end of the stream
 //! ```
+//!
+//! The caller sends what else a request needs after it has got the 0; see [`Request`].
 //!
 //! The caller has the cluster's secret but is not a member. Invariant: the exchange needs no leader
 //! or session, so it works while the cluster is halted.
@@ -17,16 +19,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use quorate_cluster::{KeptState, RecoveryMode, RecoveryReport};
 use quorate_net::tunnel::{ByteStream, Listener};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::node::Node;
-use crate::node::overview::{Call, call_replica};
+use crate::node::browse;
+use crate::node::browse::prefixes::ListKeys;
+use crate::node::overview::{Call, call_replica, gather_processes};
+use crate::node::traffic::monitor::Monitor;
 
 /// The byte-stream service that every node listens on.
 pub(crate) const SERVICE: &[u8] = b"quorate.operator";
@@ -41,6 +47,9 @@ const REQUEST_BYTES_MAX: u64 = 64;
 const REASON_BYTES_MAX: u64 = 4_096;
 const RELAYED_CHUNK_BYTES: usize = 64 * 1024;
 const CONCURRENT_REQUESTS_MAX: usize = 16;
+/// How many monitors and Redis connections a node serves. They do not hold up other requests.
+const LASTING_REQUESTS_MAX: usize = 64;
+const QUERY_BYTES_MAX: u64 = 1024 * 1024;
 /// How long either side may take to send or read more.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the status waits for a replica's list of rooms. It must also work without one.
@@ -60,6 +69,22 @@ pub(crate) enum Request {
     Backup,
     /// The bytes of an RDB file.
     Rdb,
+    /// The keys by prefix. The caller sends a [`ListKeys`] as JSON, and ends its side. The body is
+    /// the JSON of a result with the listing.
+    Keys,
+    /// A line with the name of the process, and then the lines of `MONITOR`.
+    Monitor,
+    /// A connection in the Redis protocol, which `src/server/resp/operator.rs` serves.
+    Redis,
+}
+
+/// Serves the stream of a [`Request::Redis`].
+pub(crate) type RedisService = fn(Node, ByteStream) -> BoxFuture<'static, io::Result<()>>;
+
+impl Node {
+    pub(crate) fn set_redis_service(&self, service: RedisService) {
+        self.0.redis_service.get_or_init(|| service);
+    }
 }
 
 impl Request {
@@ -71,11 +96,23 @@ impl Request {
             Self::RecoverDryRun => b"recover dry-run\n",
             Self::Backup => b"backup\n",
             Self::Rdb => b"backup rdb\n",
+            Self::Keys => b"keys\n",
+            Self::Monitor => b"monitor\n",
+            Self::Redis => b"redis\n",
         }
     }
 
     fn parse(line: &[u8]) -> Option<Self> {
-        let all = [Self::Status, Self::Recover, Self::RecoverDryRun, Self::Backup, Self::Rdb];
+        let all = [
+            Self::Status,
+            Self::Recover,
+            Self::RecoverDryRun,
+            Self::Backup,
+            Self::Rdb,
+            Self::Keys,
+            Self::Monitor,
+            Self::Redis,
+        ];
         all.into_iter().find(|request| request.line() == line)
     }
 }
@@ -86,6 +123,9 @@ pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 enum Body {
     Text(String),
     Chunks(Chunks),
+    Keys,
+    Monitor(Monitor),
+    Redis(RedisService),
 }
 
 /// Returns the JSON reply to a recovery, for `POST /recover` and the cluster port.
@@ -124,24 +164,42 @@ pub(in crate::node) fn start(node: &Node) {
 
 async fn accept(node: Node, mut listener: Listener) {
     let permits = Arc::new(Semaphore::new(CONCURRENT_REQUESTS_MAX));
+    let lasting = Arc::new(Semaphore::new(LASTING_REQUESTS_MAX));
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
         && let Some(stream) = listener.accept().await
     {
         let node = node.clone();
+        let lasting = Arc::clone(&lasting);
         node.task("operator request").spawn(async move {
-            if let Err(error) = serve(&node, stream).await {
+            if let Err(error) = Box::pin(serve(&node, stream, permit, lasting)).await {
                 tracing::debug!(%error, "an operator's command did not get its whole answer");
             }
-            drop(permit);
         });
     }
 }
 
-async fn serve(node: &Node, mut stream: ByteStream) -> io::Result<()> {
+/// A request that lasts exchanges its `permit` for one of `lasting`.
+async fn serve(
+    node: &Node,
+    mut stream: ByteStream,
+    permit: OwnedSemaphorePermit,
+    lasting: Arc<Semaphore>,
+) -> io::Result<()> {
     let mut line = Vec::new();
     let mut reader = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX));
     timeout(IDLE_TIMEOUT, reader.read_until(b'\n', &mut line)).await??;
-    let (status, body) = match execute(node, Request::parse(&line)).await {
+    let request = Request::parse(&line);
+    let mut permit = Some(permit);
+    if matches!(request, Some(Request::Monitor | Request::Redis)) {
+        permit = lasting.try_acquire_owned().ok();
+    }
+    let outcome = match permit {
+        Some(_) => execute(node, request).await,
+        None => Err(format!(
+            "this node has reached its limit of {LASTING_REQUESTS_MAX} monitors and Redis connections of operators"
+        )),
+    };
+    let (status, body) = match outcome {
         Ok(body) => (REPLY_OK, body),
         Err(reason) => (REPLY_ERROR, Body::Text(reason)),
     };
@@ -154,6 +212,37 @@ async fn serve(node: &Node, mut stream: ByteStream) -> io::Result<()> {
             }
             Ok(())
         }
+        Body::Keys => list_keys(node, stream).await,
+        Body::Monitor(monitor) => send_commands(node, &monitor, stream).await,
+        Body::Redis(service) => service(node.clone(), stream).await,
+    }
+}
+
+async fn list_keys(node: &Node, mut stream: ByteStream) -> io::Result<()> {
+    let mut query = Vec::new();
+    timeout(IDLE_TIMEOUT, (&mut stream).take(QUERY_BYTES_MAX).read_to_end(&mut query)).await??;
+    let listing = browse::ask(node, serde_json::from_slice::<ListKeys>(&query)?).await;
+    send(&mut stream, &serde_json::to_vec(&listing)?).await
+}
+
+/// Sends the lines of `monitor` until the operator goes away. One that does not read loses lines.
+async fn send_commands(node: &Node, monitor: &Monitor, mut stream: ByteStream) -> io::Result<()> {
+    let name = gather_processes(node).await.remove(&node.id().to_string()).map(|it| it.name);
+    let mut lines = name.unwrap_or_else(|| node.id().to_string()) + "\n";
+    loop {
+        while lines.len() < RELAYED_CHUNK_BYTES
+            && let Some(line) = monitor.try_next()
+        {
+            lines.extend([&line, "\n"]);
+        }
+        stream.write_all(std::mem::take(&mut lines).as_bytes()).await?;
+        tokio::task::coop::consume_budget().await;
+        tokio::select! {
+            biased;
+            // The operator sends nothing, so this is the end of the stream.
+            _ = stream.read_u8() => return Ok(()),
+            line = monitor.next() => lines.extend([&line, "\n"]),
+        }
     }
 }
 
@@ -164,6 +253,12 @@ async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> 
         Some(Request::RecoverDryRun) => recover(node, RecoveryMode::DryRun).await,
         Some(format @ (Request::Backup | Request::Rdb)) => {
             backup(node, format).await.map(Body::Chunks)
+        }
+        Some(Request::Keys) => Ok(Body::Keys),
+        Some(Request::Monitor) => Ok(Body::Monitor(node.traffic().monitors.register())),
+        Some(Request::Redis) => {
+            let service = node.0.redis_service.get().copied();
+            service.map(Body::Redis).ok_or_else(|| "this node is still starting".to_owned())
         }
         None => {
             let release = env!("CARGO_PKG_VERSION");

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::local_claims::PendingClaim;
 use crate::node::calls::queries::Query;
+use crate::node::traffic::{TimedBatch, counts};
 use crate::node::{DurableError, Error, Node, Vacant};
 
 /// An error from a claim operation. The message starts with a Redis-style error code.
@@ -493,9 +494,23 @@ pub(in crate::node) async fn raise_epochs(node: &Node) -> Result<(), ClaimError>
 }
 
 async fn submit(node: &Node, command: ClaimCommand) -> Result<Reply, ClaimError> {
+    let _timed = observe(node, &command);
     // Boxed, or a caller's future would exceed the compiler's default recursion limit.
     let reply = node.command(Command::Claim(command)).boxed().await?;
     if let Reply::Error(error) = reply { Err(ClaimError::Refused(error)) } else { Ok(reply) }
+}
+
+/// Reports a call on a claim to the node's monitors and counters, without the saved state.
+fn observe(node: &Node, command: &ClaimCommand) -> Option<TimedBatch> {
+    let kind = match command {
+        ClaimCommand::Take { .. } => counts::CLAIM,
+        _ if command.ends_claim() => counts::RELEASE,
+        _ => counts::SAVE,
+    };
+    let words = [kind.into(), command.name()?.clone()];
+    let mut batch = node.traffic().begin();
+    batch.add(0, &words);
+    Some(batch)
 }
 
 fn check_size(

@@ -76,6 +76,10 @@ impl Positions for LogPositions {
     }
 }
 
+const fn publish_command(kind: Kind) -> &'static str {
+    if matches!(kind, Kind::Sharded) { "spublish" } else { "publish" }
+}
+
 impl Node {
     /// Publishes a message, queueing it for every subscriber after this node's earlier messages.
     ///
@@ -120,6 +124,7 @@ impl Node {
         channel: &[u8],
         payload: Bytes,
     ) -> Result<impl Future<Output = u64> + Send + use<>, Error> {
+        self.traffic().record_message(publish_command(kind), channel, &payload);
         self.pubsub().publish(kind, channel, payload, true)
     }
 
@@ -132,6 +137,9 @@ impl Node {
         &self,
         drafts: &[Draft],
     ) -> Vec<Result<impl Future<Output = u64> + Send + use<>, Error>> {
+        for Draft { kind, channel, payload } in drafts {
+            self.traffic().record_message(publish_command(*kind), channel, payload);
+        }
         self.pubsub().publish_all(drafts, true)
     }
 
@@ -152,6 +160,7 @@ impl Node {
         channel: &[u8],
         payload: Bytes,
     ) -> Result<u64, Error> {
+        self.traffic().record_message(publish_command(kind), channel, &payload);
         self.pubsub().publish_unreliable(kind, channel, payload)
     }
 
@@ -204,6 +213,7 @@ impl Node {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, RequestError> {
+        self.traffic().record_message("quorate.request", channel, &payload);
         self.pubsub().request(channel, payload, timeout).await
     }
 

@@ -87,7 +87,7 @@ impl Options {
         config.check().map_err(StartError::Config)?;
         let keep_state = self.age_max();
         if keep_state.is_zero() {
-            return Ok(self.announced(Node::start(config).await?, Keeping::Nowhere));
+            return Ok(self.announced(Node::start_with_config(config).await?, Keeping::Nowhere));
         }
         if config.node.data_dir.is_some() && !self.has_fleet_journals(&config)? {
             return self.begin_with_data_folder(config).await;

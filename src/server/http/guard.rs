@@ -21,7 +21,7 @@ use crate::node::config::Password;
 
 const NEEDS_PASSWORD: &str = "This needs the password of the HTTP port or the Redis port, or the name and password of a user with all \
     rights. Run quorate as the user who runs the node, or give it --password-file.\n";
-const NEEDS_TOKEN: &str = "Backups, recovery and migration need a login. Run quorate as the user who runs the node, or set \
+const NEEDS_TOKEN: &str = "Backups, values, recovery and migration need a login. Run quorate as the user who runs the node, or set \
     http.password_file and give it --password-file.\n";
 const CROSS_ORIGIN: &str = "this was asked by the page of another site\n";
 const UNTRUSTED_HOST: &str = "Without a password, this port answers only requests for an IP address or for 'localhost'. \
@@ -39,7 +39,7 @@ enum Route {
     /// either port has a password, if the Redis user `default` needs one or lacks a permission, or
     /// if only the Redis port requires client certificates.
     Page,
-    /// Backups, recovery and migration: only for this machine, and only with a login.
+    /// Backups, values, recovery and migration: only for this machine, and only with a login.
     Operator,
 }
 
@@ -49,7 +49,8 @@ impl Route {
         match path {
             "/healthz" | "/readyz" => Self::Probe,
             "/status" | "/metrics" => Self::Status,
-            _ if path == "/" || path.starts_with("/page/") => Self::Page,
+            "/" | "/data" => Self::Page,
+            _ if path.starts_with("/page/") || path.starts_with("/data/") => Self::Page,
             _ => Self::Operator,
         }
     }

@@ -1,7 +1,7 @@
 //! Serves the status page, health checks and metrics from the application's own HTTP server.
 //!
 //! Calls the routes without a socket and leaves authentication to the game. Invariant: no route
-//! changes the node or exports a backup.
+//! changes the node or shows a value.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tower_service::Service;
 
-use super::page;
+use super::{data, page};
 use crate::node::Node;
 
 const BODY_MAX: usize = 64 * 1024 * 1024;
@@ -48,7 +48,7 @@ impl Handler {
     #[must_use]
     pub fn new(node: &Node) -> Self {
         let health = super::router(Arc::new(node.clone()));
-        Self(health.merge(page::without_password(node.clone())))
+        Self(health.merge(page::without_password(node.clone())).merge(data::no_values()))
     }
 
     /// Handles a `GET`. `path` includes the query and is relative to the mount point, which is `/`.

@@ -8,6 +8,7 @@
 //! | `/healthz`, `/readyz`, `/status` | this file, and `startup.rs` until the node has started |
 //! | `/metrics` | `metrics.rs` |
 //! | The status page | `page`; `src/node/overview` gathers its data |
+//! | The page of the data | `data`; `src/node/browse` reads the keys |
 //! | The operator's routes | `backup.rs`, `recover.rs`, `follow.rs` |
 //! | Who may use a route | `guard.rs`, `caller.rs`, `token.rs` |
 //! | Connections and TLS | `listener.rs`, `access.rs` |
@@ -20,6 +21,7 @@ mod access;
 mod backup;
 mod caller;
 mod config;
+mod data;
 mod follow;
 mod game;
 mod guard;
@@ -141,6 +143,7 @@ impl Server {
                 let routes = routes
                     .merge(page::router(node.clone(), password.clone()))
                     .merge(backup::router(node.clone()))
+                    .merge(data::values(node.clone()))
                     .merge(follow::router(bridge));
                 let token = Token::new(&node, address)?;
                 let guard = Arc::new(Guard { node, password, has_certificate, token });

@@ -12,6 +12,7 @@ use quorate_data::command::{Command, InspectCommand, Operation, Reply, Request, 
 
 use super::server::Shared;
 use crate::node;
+use crate::node::traffic::monitor::{LOSS_CLIENT, LOSS_COMMAND};
 
 /// A pending fix-up of one reply.
 pub(super) struct Amendment {
@@ -58,7 +59,7 @@ impl Shared {
 
     fn plan_amendment(&self, Operation { database, command, .. }: &mut Operation) -> Option<Kind> {
         if let Command::Script(ScriptCommand::Run(run)) = command
-            && self.monitors.has_monitors()
+            && self.traffic.monitors.has_monitors()
         {
             Some(Kind::Trace(run.request_trace(RandomState::new().hash_one(0_u8))))
         } else if let Command::Script(ScriptCommand::Function(command)) = command {
@@ -97,13 +98,12 @@ impl Shared {
     }
 
     fn show_trace(&self, trace: Trace) {
-        let now = self.clock.now();
         for (database, words) in trace.calls {
-            self.monitors.broadcast(now, database, "lua", &words);
+            self.traffic.show(database, &"lua", &words);
         }
         if trace.lost > 0 {
-            let words = ["quorate.lost".into(), trace.lost.to_string().into()];
-            self.monitors.broadcast(now, 0, "quorate", &words);
+            let words = [LOSS_COMMAND.into(), trace.lost.to_string().into()];
+            self.traffic.show(0, &LOSS_CLIENT, &words);
         }
     }
 }

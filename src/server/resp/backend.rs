@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_base::task;
-use quorate_base::time::Timestamp;
+use quorate_base::time::{Clock, Timestamp};
 use quorate_cluster::{Client, CopyGuard, Tracker, Trackers};
 use quorate_data::command::eviction::EvictionPolicy;
 use quorate_data::command::function::FunctionCommand;
@@ -23,6 +23,7 @@ use super::discovery::Discovery;
 use crate::node::calls::bind::Patterns;
 use crate::node::redis_clients::dumps::Dumps;
 use crate::node::status::State;
+use crate::node::traffic::Traffic;
 use crate::node::{self, ClientQueryHandler, Node};
 
 #[derive(Clone, Debug, Default)]
@@ -58,6 +59,15 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
     }
 
     fn key_max(&self) -> usize;
+
+    /// Returns the counters, monitors and slow log that the node's interfaces share.
+    fn traffic(&self) -> Arc<Traffic> {
+        Arc::new(Traffic::new(Clock::system()))
+    }
+
+    fn uptime(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Returns how long a write may take.
     fn request_timeout(&self) -> Duration {
@@ -240,6 +250,14 @@ impl Backend for Node {
         Self::key_max(self)
     }
 
+    fn traffic(&self) -> Arc<Traffic> {
+        Arc::clone(self.traffic())
+    }
+
+    fn uptime(&self) -> Duration {
+        self.uptime()
+    }
+
     fn request_timeout(&self) -> Duration {
         self.config().consensus.request_timeout
     }
@@ -327,7 +345,7 @@ impl Backend for Node {
         channel: &[u8],
         payload: Bytes,
     ) -> Result<BoxFuture<'static, u64>, pubsub::Error> {
-        Ok(Box::pin(self.publish(kind, channel, payload)?))
+        Ok(Box::pin(self.pubsub().publish(kind, channel, payload, true)?))
     }
 
     fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<pubsub::Counts, pubsub::Error>> {
@@ -340,7 +358,7 @@ impl Backend for Node {
         payload: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, RequestError>> {
-        Box::pin(async move { self.request(&channel, payload, timeout).await })
+        Box::pin(async move { self.pubsub().request(&channel, payload, timeout).await })
     }
 
     fn logs_messages(&self) -> bool {

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use super::binding::Binder;
 use super::commands::PortCommand;
 use super::login::Login;
-use super::monitor::Monitor;
 use super::output::{LARGE_REPLY_BYTES, Output};
 use super::registry::ClientHandle;
 use super::server::Shared;
@@ -23,6 +22,7 @@ use super::time_slice::TimeSlice;
 use super::tracking::Tracking;
 use super::transaction::Transaction;
 use crate::node;
+use crate::node::traffic::monitor::Monitor;
 use crate::server::migration::Proxy;
 
 /// Output size above which further messages stay in the subscriber queue. Leaves room for a typical
@@ -129,7 +129,7 @@ impl Connection {
             return before;
         }
         if let Reply::Error(error) = &reply {
-            self.shared.stats.count_error(self.command, &error.to_string());
+            self.shared.count_error(self.command, &error.to_string());
         }
         self.out.add(reply, size, self.version);
         total
@@ -152,7 +152,7 @@ impl Connection {
         let outer = std::mem::replace(&mut self.command, row.name);
         let began = Instant::now();
         row.run(self, words).await;
-        self.shared.stats.count(row.name, |it| it.add_time(began.elapsed()));
+        self.shared.traffic.counts.update(row.name, |it| it.add_time(began.elapsed()));
         self.command = outer;
         let total = before.saturating_add(self.out.len().saturating_sub(start));
         if !self.exceeds_limit(total) || row.name == "exec" || row.name.ends_with("subscribe") {
@@ -191,7 +191,7 @@ impl Connection {
 
     /// Writes an error; `text` begins with its code word.
     pub(super) fn error(&mut self, text: &str) {
-        self.shared.stats.count_error(self.command, text);
+        self.shared.count_error(self.command, text);
         self.reply().error(text);
     }
 

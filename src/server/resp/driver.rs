@@ -31,11 +31,11 @@ use super::connection::{Connection, ReplyMode};
 use super::pop_delivery::PendingPop;
 use super::publishing::Uncounted;
 use super::recheck::RawRequest;
-use super::slow_log::CommandExcerpt;
 use super::transaction::QueuedCommand;
 use super::wire::Wire;
 use super::{reply, restore};
 use crate::node;
+use crate::node::traffic::slow_log::CommandExcerpt;
 use crate::server::migration::RawCommand;
 
 /// Pending output above which the client's requests wait.
@@ -260,7 +260,7 @@ impl Driver {
         if self.connection.shared.pause.deadline(true).is_some() {
             Box::pin(self.await_pause(route)).await?;
         }
-        self.feed_monitors(route, &words);
+        self.feed_monitors(&words);
         if self.connection.tracking.is_some() {
             Box::pin(self.record_reads(route, &words)).await?;
         }
@@ -310,7 +310,7 @@ impl Driver {
     ) -> Result<(), CloseReason> {
         let is_queued = self.connection.should_queue(Route::Keyspace(spec));
         if self.batch.requests.is_empty() && !is_queued {
-            self.first_command.set(&words);
+            self.first_command = CommandExcerpt::of(&words);
         }
         let verbatim = self.connection.verbatim(&words);
         let key = key_before_payload(&words);

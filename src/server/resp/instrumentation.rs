@@ -1,30 +1,33 @@
 //! Reports a connection's commands to MONITOR, SLOWLOG and the INFO counters.
-//!
-//! Invariant: administrative commands are not shown, as in Redis.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_data::command::table;
 
-use super::admit::Route;
 use super::batch::ReplySource;
 use super::driver::Driver;
+use super::server::Shared;
+
+impl Shared {
+    pub(super) fn count_error(&self, command: &str, text: &str) {
+        self.stats.count_error(text);
+        self.traffic.counts.update(command, |it| it.failed.add(1));
+    }
+}
 
 impl Driver {
     /// Counts a command that runs or is queued. The error of a queued command is counted for EXEC,
     /// and the commands that a script calls are not counted.
     pub(super) fn count_call(&mut self, name: &'static str) {
         (self.last_command, self.batch.command, self.connection.command) = (name, name, name);
-        let stats = &self.connection.shared.stats;
-        stats.commands.total.add(1);
-        stats.count(name, |it| it.calls.add(1));
+        self.connection.shared.traffic.counts.update(name, |it| it.calls.add(1));
     }
 
     pub(super) fn count_rejected(&mut self, words: &[Bytes]) {
         (self.batch.command, self.connection.command) = ("", "");
         if let Some(spec) = table::resolve(words).ok().or_else(|| table::find(words.first()?)) {
-            self.connection.shared.stats.count(spec.name, |it| it.rejected.add(1));
+            self.connection.shared.traffic.counts.update(spec.name, |it| it.rejected.add(1));
         }
     }
 
@@ -37,7 +40,7 @@ impl Driver {
     ) {
         self.connection.command = command;
         if matches!(source, ReplySource::Node) {
-            self.connection.shared.stats.count(command, |it| it.add_time(per_request));
+            self.connection.shared.traffic.counts.update(command, |it| it.add_time(per_request));
         }
     }
 
@@ -45,20 +48,16 @@ impl Driver {
     pub(super) fn record_duration(&mut self, took: Duration, more: usize) -> Duration {
         let first = std::mem::take(&mut self.first_command);
         let shared = &self.connection.shared;
-        if shared.slow_log.is_slow(took) {
-            shared.slow_log.record(shared.clock.now(), took, &first, more, &self.connection.handle);
+        if shared.traffic.slow_log.is_slow(took) {
+            let handle = &self.connection.handle;
+            let client = (handle.address.to_string(), handle.info().name);
+            shared.traffic.slow_log.record(shared.clock.now(), took, &first, more, client);
         }
         took / u32::try_from(more).unwrap_or(u32::MAX).saturating_add(1)
     }
 
-    pub(super) fn feed_monitors(&self, route: Route, words: &[Bytes]) {
+    pub(super) fn feed_monitors(&self, words: &[Bytes]) {
         let connection = &self.connection;
-        let shared = &connection.shared;
-        let is_shown = shared.monitors.has_monitors()
-            && table::find(route.name().as_bytes()).is_some_and(|spec| !spec.has("admin"));
-        if is_shown {
-            let client = connection.handle.address.to_string();
-            shared.monitors.broadcast(shared.clock.now(), connection.database, &client, words);
-        }
+        connection.shared.traffic.show(connection.database, &connection.handle.address, words);
     }
 }

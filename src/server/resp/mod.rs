@@ -21,6 +21,8 @@
 //! | The memory limit, and eviction | `src/data/keyspace/cost/quota.rs`, `src/data/keyspace/eviction/mod.rs` |
 //! | Keys that survive a flush | `src/data/keyspace/protected.rs` |
 //! | `SAVE` and RDB files | `commands/saving.rs`, `src/data/rdb/mod.rs` |
+//! | `quorate cli` and `quorate proxy` | `operator.rs` |
+//! | `MONITOR`, `SLOWLOG` and the counts of commands | `instrumentation.rs`, `src/node/traffic/mod.rs` |
 //! | What happens to connections when the node stops | `closing.rs` |
 
 mod access;
@@ -45,7 +47,7 @@ mod handshake;
 mod instrumentation;
 mod keepalive;
 mod login;
-mod monitor;
+mod operator;
 mod output;
 mod pause;
 mod pending_writes;
@@ -58,7 +60,6 @@ mod reply;
 mod restore;
 mod server;
 mod slots;
-mod slow_log;
 mod socket;
 mod stats;
 mod subscriptions;
@@ -73,4 +74,5 @@ mod wait;
 mod wire;
 
 pub use self::config::{Config, Password};
+pub(crate) use self::operator::serve_operators;
 pub use self::server::{Error, Server};

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use quorate_base::time::until;
 
 use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
-use super::monitor::Monitor;
 use super::pop_delivery::PendingPop;
 use super::time_slice::TimeSlice;
 use super::tracking::invalidated;
+use crate::node::traffic::monitor::Monitor;
 
 /// Input limit for a blocked client. Above it reading stops, so a disconnect is noticed late.
 const BLOCKED_INPUT_MAX: usize = 1024 * 1024;

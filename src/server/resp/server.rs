@@ -19,7 +19,7 @@ use quorate_data::resp::Limits;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::backend::Backend;
 use super::closing::GRACE;
@@ -32,17 +32,16 @@ use super::driver::{CloseReason, Driver};
 use super::fd_limit::{self, SpareFd};
 use super::handshake::Handshakes;
 use super::keepalive;
-use super::monitor::Monitors;
 use super::pause::Pause;
 use super::pending_writes::PendingWrites;
 use super::registry::{Registration, Registry};
-use super::slow_log::SlowLog;
 use super::socket::{Address, Socket};
 use super::stats::Stats;
 use super::ticket_queue::{TicketHolder, TicketQueue};
 use super::unix::{UnixPort, UnixStream};
 use super::wire::Wire;
 use crate::node::calls::bind::Patterns;
+use crate::node::traffic::Traffic;
 use crate::node::{ClientQueryHandler, Node};
 use crate::server::migration::Bridge;
 
@@ -107,11 +106,9 @@ pub(super) struct Shared {
     pub(super) denials: Denials,
     pub(super) address: SocketAddr,
     pub(super) clock: Clock,
-    pub(super) started: Instant,
     pub(super) registry: Arc<Registry>,
     pub(super) stats: Stats,
-    pub(super) monitors: Arc<Monitors>,
-    pub(super) slow_log: SlowLog,
+    pub(super) traffic: Arc<Traffic>,
     pub(super) inert_settings: InertSettings,
     pub(super) pause: Pause,
     pub(super) ticket_queue: Arc<TicketQueue>,
@@ -123,6 +120,40 @@ pub(super) struct Shared {
     pub(super) masters: MasterNames,
     pub(super) probes: ProbeCache,
     handshakes: Option<Handshakes>,
+}
+
+impl Shared {
+    /// Returns the state of a private port, which has neither a bridge nor TLS.
+    pub(super) fn new(
+        backend: Arc<dyn Backend>,
+        address: SocketAddr,
+        config: Config,
+        password: Option<Password>,
+    ) -> Self {
+        let traffic = backend.traffic();
+        Self {
+            patterns: backend.patterns(),
+            backend,
+            bridge: None,
+            password,
+            is_private: true,
+            denials: Denials::default(),
+            address,
+            clock: Clock::system(),
+            registry: Registry::new(config.clients_max),
+            stats: Stats::beginning_at(&traffic.counts),
+            traffic,
+            inert_settings: InertSettings::default(),
+            pause: Pause::default(),
+            ticket_queue: Arc::default(),
+            is_parallel: tokio::runtime::Handle::current().metrics().num_workers() > 1,
+            pending_writes: PendingWrites::new(),
+            masters: MasterNames::default(),
+            probes: ProbeCache::default(),
+            handshakes: None,
+            config,
+        }
+    }
 }
 
 /// The listening sockets. `unix` is dropped first, so that the next process to get the TCP port
@@ -225,30 +256,9 @@ impl Server {
     ) -> io::Result<Self> {
         let address = listeners.tcp.local_addr()?;
         config.clients_max = fd_limit::clients_max(config.clients_max);
-        let shared = Arc::new(Shared {
-            patterns: backend.patterns(),
-            backend,
-            bridge,
-            password,
-            is_private: !is_announced,
-            denials: Denials::default(),
-            address,
-            clock: Clock::system(),
-            started: Instant::now(),
-            registry: Registry::new(config.clients_max),
-            stats: Stats::default(),
-            monitors: Arc::default(),
-            slow_log: SlowLog::default(),
-            inert_settings: InertSettings::default(),
-            pause: Pause::default(),
-            ticket_queue: Arc::default(),
-            is_parallel: tokio::runtime::Handle::current().metrics().num_workers() > 1,
-            pending_writes: PendingWrites::new(),
-            masters: MasterNames::default(),
-            probes: ProbeCache::default(),
-            handshakes: listeners.handshakes.take(),
-            config,
-        });
+        let handshakes = listeners.handshakes.take();
+        let shared = Shared::new(backend, address, config, password);
+        let shared = Arc::new(Shared { bridge, is_private: !is_announced, handshakes, ..shared });
         let handler: Arc<dyn ClientQueryHandler> = Arc::<Shared>::clone(&shared);
         shared.backend.register_port(Arc::downgrade(&handler));
         let (stop, stopped) = oneshot::channel();
@@ -354,7 +364,7 @@ async fn serve(
                     tracing::error!(%error, "resp: a connection's task failed");
                 }
             }
-            _ = sample_timer.tick() => shared.stats.sample(),
+            _ = sample_timer.tick() => shared.stats.sample(&shared.traffic.counts),
             accepted = listeners.accept_unix() => match accepted {
                 Ok(stream) => admit_unix(stream, &shared, &mut connections),
                 Err(error) => {
@@ -470,7 +480,7 @@ fn register(
     Some((client, registration))
 }
 
-async fn serve_client(
+pub(super) async fn serve_client(
     socket: Socket,
     shared: Arc<Shared>,
     client: Client,

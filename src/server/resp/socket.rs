@@ -20,6 +20,8 @@ use super::unix::UnixStream;
 pub(super) enum Address {
     Tcp(SocketAddr),
     Unix(Arc<str>),
+    /// `quorate cli`, or a client of `quorate proxy`.
+    Operator,
 }
 
 impl fmt::Display for Address {
@@ -27,6 +29,7 @@ impl fmt::Display for Address {
         match self {
             Self::Tcp(address) => address.fmt(f),
             Self::Unix(path) => write!(f, "{path}:0"),
+            Self::Operator => f.write_str("operator:0"),
         }
     }
 }

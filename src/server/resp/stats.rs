@@ -1,35 +1,16 @@
-//! The counters of the Redis port, for INFO.
+//! The counters of the Redis port, for INFO. The node counts the commands, for all its interfaces.
 //!
 //! Invariants: counters only grow until CONFIG RESETSTAT; their memory use is bounded.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-
 use parking_lot::Mutex;
 use quorate_base::ordered::OrdMap;
-use quorate_data::command::table;
 use quorate_data::keyspace::KeyStats;
+
+use crate::node::traffic::counts::{Counter, Counts};
 
 /// Limits on the number and length of tracked error codes, since scripts can invent any code.
 const CODES_MAX: usize = 128;
 const CODE_BYTES_MAX: usize = 32;
-
-#[derive(Debug, Default)]
-pub(super) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(super) fn add(&self, more: u64) {
-        self.0.fetch_add(more, Ordering::Relaxed);
-    }
-
-    pub(super) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    fn replace(&self, count: u64) -> u64 {
-        self.0.swap(count, Ordering::Relaxed)
-    }
-}
 
 /// A counter with its rate over the last full second.
 #[derive(Debug, Default)]
@@ -39,28 +20,19 @@ pub(super) struct RateCounter {
     pub(super) per_second: Counter,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct CommandStats {
-    pub(super) calls: Counter,
-    pub(super) nanos: Counter,
-    /// Calls rejected before execution; not included in `calls`.
-    pub(super) rejected: Counter,
-    /// Answered with an error.
-    pub(super) failed: Counter,
-}
-
-impl CommandStats {
-    pub(super) fn add_time(&self, took: Duration) {
-        self.nanos.add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+impl RateCounter {
+    fn sample(&self, total: u64) {
+        self.per_second.replace(total.saturating_sub(self.sampled.replace(total)));
     }
 }
 
 /// Counters since startup or the last CONFIG RESETSTAT.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Stats {
     pub(super) connections: Counter,
     /// Connections turned away because there were too many.
     pub(super) rejected: Counter,
+    /// The rate of the node's commands, whose total is in its [`Counts`].
     pub(super) commands: RateCounter,
     /// RESP bytes, excluding TLS overhead.
     pub(super) input: RateCounter,
@@ -69,29 +41,8 @@ pub(super) struct Stats {
     pub(super) writes: Counter,
     pub(super) errors: Counter,
     by_code: Mutex<OrdMap<String, u64>>,
-    by_command: hashbrown::HashMap<&'static str, CommandStats>,
     /// The node's counts at the last reset.
     baseline: Mutex<KeyStats>,
-}
-
-impl Default for Stats {
-    fn default() -> Self {
-        Self {
-            connections: Counter::default(),
-            rejected: Counter::default(),
-            commands: RateCounter::default(),
-            input: RateCounter::default(),
-            output: RateCounter::default(),
-            reads: Counter::default(),
-            writes: Counter::default(),
-            errors: Counter::default(),
-            by_code: Mutex::default(),
-            by_command: table::everything()
-                .map(|spec| (spec.name, CommandStats::default()))
-                .collect(),
-            baseline: Mutex::default(),
-        }
-    }
 }
 
 impl Stats {
@@ -109,16 +60,8 @@ impl Stats {
         }
     }
 
-    /// Updates the counters of command `name`, if it exists.
-    pub(super) fn count(&self, name: &str, count: impl FnOnce(&CommandStats)) {
-        if let Some(calls) = self.by_command.get(name) {
-            count(calls);
-        }
-    }
-
-    pub(super) fn count_error(&self, command: &str, text: &str) {
+    pub(super) fn count_error(&self, text: &str) {
         self.errors.add(1);
-        self.count(command, |it| it.failed.add(1));
         let is_plain = |code: &&str| {
             (1..=CODE_BYTES_MAX).contains(&code.len())
                 && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
@@ -133,13 +76,6 @@ impl Stats {
         self.by_code.lock().clone()
     }
 
-    /// The commands that were used, in the order of their names.
-    pub(super) fn used_commands(&self) -> impl Iterator<Item = (&'static str, &CommandStats)> {
-        let all =
-            table::everything().filter_map(|it| Some((it.name, self.by_command.get(it.name)?)));
-        all.filter(|(_, it)| it.calls.get() > 0 || it.rejected.get() > 0)
-    }
-
     /// Returns the growth of the node's counters since the last reset.
     pub(super) fn since_reset(&self, now: KeyStats) -> KeyStats {
         let before = *self.baseline.lock();
@@ -151,21 +87,25 @@ impl Stats {
     }
 
     /// Updates the rates. Call once per second.
-    pub(super) fn sample(&self) {
-        for flow in [&self.commands, &self.input, &self.output] {
-            let total = flow.total.get();
-            flow.per_second.replace(total.saturating_sub(flow.sampled.replace(total)));
-        }
+    pub(super) fn sample(&self, counts: &Counts) {
+        self.commands.sample(counts.total());
+        self.input.sample(self.input.total.get());
+        self.output.sample(self.output.total.get());
+    }
+
+    /// Returns counters whose rate of commands leaves out those that the node has run so far.
+    pub(super) fn beginning_at(counts: &Counts) -> Self {
+        let stats = Self::default();
+        stats.commands.sampled.replace(counts.total());
+        stats
     }
 
     /// Zeroes all counters. `tally` holds the node's counts, which become the baseline.
     pub(super) fn reset(&self, tally: KeyStats) {
         let flows = [&self.commands, &self.input, &self.output];
         let flows = flows.into_iter().flat_map(|flow| [&flow.total, &flow.sampled]);
-        let calls = self.by_command.values();
-        let calls = calls.flat_map(|it| [&it.calls, &it.nanos, &it.rejected, &it.failed]);
         let others = [&self.connections, &self.rejected, &self.reads, &self.writes, &self.errors];
-        for counter in flows.chain(calls).chain(others) {
+        for counter in flows.chain(others) {
             counter.replace(0);
         }
         self.by_code.lock().clear();
@@ -182,10 +122,10 @@ mod tests {
     fn invented_error_codes_are_bounded_and_cannot_break_a_line() {
         let stats = Stats::default();
         for text in ["a\r\nb c", "x:1", "", &"X".repeat(33)] {
-            stats.count_error("eval", text);
+            stats.count_error(text);
         }
         assert_eq!(stats.error_codes(), OrdMap::from([("ERR".to_owned(), 4)]));
-        (0..1_000).for_each(|number| stats.count_error("eval", &format!("E{number} text")));
+        (0..1_000).for_each(|number| stats.count_error(&format!("E{number} text")));
         assert_eq!(stats.error_codes().len(), CODES_MAX);
         assert_eq!(stats.error_codes().values().sum::<u64>(), 1_004);
     }

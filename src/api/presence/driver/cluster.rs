@@ -192,6 +192,7 @@ impl ClusterDriver {
         budget: &mut RetryBudget,
         ids: Vec<Bytes>,
     ) -> Result<Vec<Row>, Error> {
+        let _timed = self.observe_lookup(&ids);
         let query = |deadline| self.rooms().locate_ids(ids.clone(), deadline);
         self.attempt(budget, Retry::Allowed, query).await
     }
@@ -202,6 +203,7 @@ impl ClusterDriver {
         search: &Search,
     ) -> Result<Vec<Row>, Error> {
         budget.charge(self.order.settled()).await;
+        let _timed = self.observe_search(search);
         let query = |deadline| self.rooms().locate_rooms(search, deadline);
         self.attempt(budget, Retry::Allowed, query).await
     }
@@ -248,6 +250,7 @@ impl ClusterDriver {
         retry: Retry,
         request: Request,
     ) -> Result<Reply, Error> {
+        let _timed = self.observe(&request);
         let execute = |deadline| {
             let requests = vec![request.clone()];
             async move {
@@ -319,6 +322,7 @@ impl ClusterDriver {
     /// Searches after all earlier writes have finished.
     async fn search(&self, budget: &mut RetryBudget, search: &Search) -> Result<Vec<Row>, Error> {
         budget.charge(self.order.settled()).await;
+        let _timed = self.observe_search(search);
         let query = |deadline| self.rooms().find_rooms(search, deadline);
         self.attempt(budget, Retry::Allowed, query).await
     }

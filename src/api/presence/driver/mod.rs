@@ -26,6 +26,7 @@ mod local;
 mod order;
 mod redis;
 mod seats;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -43,6 +43,7 @@ impl ClusterDriver {
             budget.charge(self.order.settled()).await;
         }
         let search = Search::first(conditions, sort);
+        let _timed = self.observe_search(&search);
         let query = MatchRoom { table: self.table.clone(), search, refused, accuracy, lock };
         let seek = |deadline| query.execute(&self.node, deadline);
         let give_up = query.lock.as_ref().map(|lock| Instant::now() + lock.patience());
@@ -65,7 +66,9 @@ impl ClusterDriver {
     pub fn try_seek(&self, conditions: &Conditions, refused: Vec<String>) -> Option<Row> {
         let (table, search) = (self.table.clone(), Search::first(conditions, &Sort::none()));
         let query = MatchRoom { table, search, refused, accuracy: Accuracy::Local, lock: None };
-        query.execute_locally(&self.node).now_or_never().flatten()
+        let row = query.execute_locally(&self.node).now_or_never().flatten()?;
+        drop(self.observe_search(&query.search));
+        Some(row)
     }
 
     /// Like [`Self::persist_or_defer`], but returns `false` instead of writing. No write of the

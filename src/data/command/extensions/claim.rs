@@ -86,7 +86,7 @@ impl ClaimCommand {
         )
     }
 
-    pub(crate) const fn name(&self) -> Option<&Bytes> {
+    pub const fn name(&self) -> Option<&Bytes> {
         match self {
             Self::Take { name, .. }
             | Self::Save { name, .. }

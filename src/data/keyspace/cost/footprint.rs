@@ -11,8 +11,6 @@
 use std::iter::Sum;
 use std::ops::Add;
 
-use bytes::Bytes;
-
 use super::shape::Shape;
 use crate::command::Level;
 use crate::keyspace::Keyspace;
@@ -165,10 +163,11 @@ impl Record {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeySize {
+/// A key with its type, and the size that it adds to the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeySize<'a> {
     pub database: u8,
-    pub key: Bytes,
+    pub key: &'a [u8],
     pub kind: &'static str,
     pub bytes: u64,
 }
@@ -178,25 +177,18 @@ pub struct KeySize {
 pub struct AllKeys(Vec<Database>, Level);
 
 impl AllKeys {
-    /// Returns the `count` largest keys in descending order. Cost: O(keys).
-    pub fn largest(self, count: usize) -> Vec<KeySize> {
-        let mut largest: Vec<KeySize> = Vec::new();
-        for (database, db) in (0_u8..).zip(self.0) {
-            // Drop each shard after searching it, so that writes need not copy it.
+    /// Visits the keys of one database, or of all. Cost: O(keys).
+    pub fn for_each(self, only: Option<u8>, visit: &mut dyn FnMut(&KeySize<'_>)) {
+        let databases = (0_u8..).zip(self.0);
+        for (database, db) in databases.filter(|(it, _)| only.is_none_or(|only| only == *it)) {
+            // Drop each shard after visiting it, so that writes need not copy it.
             for shard in db.shards {
                 for (key, record) in shard.iter() {
                     let bytes = record.footprint(key, self.1);
-                    let pos = largest.partition_point(|other| other.bytes >= bytes);
-                    if pos < count {
-                        let key = key.bytes();
-                        let kind = record.value.type_name();
-                        largest.insert(pos, KeySize { database, key, kind, bytes });
-                        largest.truncate(count);
-                    }
+                    visit(&KeySize { database, key, kind: record.value.type_name(), bytes });
                 }
             }
         }
-        largest
     }
 }
 

@@ -302,9 +302,9 @@ fn footprint_tracks_collections_of_many_chunks_and_blocks() {
         let restored = restore(&chunks(&runner.keyspace)).unwrap();
         assert_eq!(restored.footprint(), runner.keyspace.footprint(), "{request}");
     }
-    let largest = runner.keyspace.all_keys().largest(2);
-    let names: Vec<_> = largest.iter().map(|it| (&it.key[..], it.kind)).collect();
-    assert_eq!(names, [(&b"h"[..], "hash"), (b"s", "set")]);
+    let mut visited = 0;
+    runner.keyspace.all_keys().for_each(None, &mut |key| visited += key.bytes);
+    assert_eq!(visited, runner.keyspace.footprint().total);
 }
 
 proptest! {

@@ -82,7 +82,7 @@ pub(super) fn without_password(node: Node) -> Router {
 }
 
 fn routes(node: Node) -> Router {
-    Router::new()
+    super::data::routes()
         .route("/", get(|| async { file(HTML, include_str!("page.html")) }))
         .route("/page/{file}", get(asset))
         .route("/page/cluster", get(cluster))
@@ -103,7 +103,7 @@ pub(super) fn password(config: &Config) -> io::Result<Option<Password>> {
     if password.is_empty() { Err(failed(&"it is empty")) } else { Ok(Some(password)) }
 }
 
-async fn add_security_headers(mut response: Response) -> Response {
+pub(super) async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in SECURITY_HEADERS {
         headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));

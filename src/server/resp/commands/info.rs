@@ -88,7 +88,7 @@ fn info(connection: &mut Connection, words: &[Bytes]) {
 
 fn server(connection: &Connection, fields: &mut Fields) {
     let shared = &connection.shared;
-    let uptime = shared.started.elapsed().as_secs();
+    let uptime = shared.backend.uptime().as_secs();
     let millis = shared.clock.now().as_millis();
     fields.add("redis_version", REDIS_VERSION);
     fields.add("redis_git_sha1", "00000000");
@@ -156,7 +156,7 @@ fn stats(connection: &Connection, fields: &mut Fields) {
     let stats = &connection.shared.stats;
     let kibibytes = |flow: &RateCounter| format_ratio(flow.per_second.get(), 1_024);
     fields.add("total_connections_received", stats.connections.get());
-    fields.add("total_commands_processed", stats.commands.total.get());
+    fields.add("total_commands_processed", connection.shared.traffic.counts.total());
     fields.add("instantaneous_ops_per_sec", stats.commands.per_second.get());
     fields.add("total_net_input_bytes", stats.input.total.get());
     fields.add("total_net_output_bytes", stats.output.total.get());
@@ -189,7 +189,7 @@ fn format_ratio(dividend: u64, divisor: u64) -> String {
 }
 
 fn commands(connection: &Connection, fields: &mut Fields) {
-    for (name, it) in connection.shared.stats.used_commands() {
+    for (name, it) in connection.shared.traffic.counts.used() {
         let calls = it.calls.get();
         let micros = it.nanos.get() / 1_000;
         let per_call = format_ratio(micros, calls);

@@ -113,7 +113,7 @@ impl Connection {
                 Ok(()) => confirm(self, command, Some(&name), count),
                 Err(error) => {
                     let text = format!("ERR {error}");
-                    self.shared.stats.count_error(command, &text);
+                    self.shared.count_error(command, &text);
                     self.reply().error(&text);
                 }
             }

@@ -3,8 +3,6 @@
 //! Replies match a standalone server without modules or replicas; see `wait.rs` for WAIT.
 //! Invariant: none of these commands needs a majority.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_data::command::arguments::parse_integer;
 
@@ -26,11 +24,11 @@ pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("monitor", 0, monitor),
     PortCommand::now("slowlog|get", 0, get),
     PortCommand::now("slowlog|len", 0, |connection, _| {
-        let len = connection.shared.slow_log.len();
+        let len = connection.shared.traffic.slow_log.len();
         connection.reply().unsigned(len);
     }),
     PortCommand::now("slowlog|reset", 0, |connection, _| {
-        connection.shared.slow_log.reset();
+        connection.shared.traffic.slow_log.reset();
         connection.ok();
     }),
     PortCommand::now("slowlog|help", 0, slow_log_help),
@@ -116,7 +114,7 @@ fn monitor(connection: &mut Connection, _: &[Bytes]) {
         return connection.error("ERR MONITOR isn't allowed for DENY BLOCKING client");
     }
     if connection.monitor.is_none() {
-        connection.monitor = Some(Arc::clone(&connection.shared.monitors).register());
+        connection.monitor = Some(connection.shared.traffic.monitors.register());
     }
     connection.ok();
 }
@@ -133,7 +131,7 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
         Some(Some(count @ 0..)) => usize::try_from(count).unwrap_or(usize::MAX),
         Some(_) => return connection.error("ERR count should be greater than or equal to -1"),
     };
-    let entries = connection.shared.slow_log.latest(count);
+    let entries = connection.shared.traffic.slow_log.latest(count);
     let mut reply = connection.reply();
     reply.array(entries.len());
     for entry in entries {

@@ -20,10 +20,10 @@ use quorate_net::pubsub::QueueLimits;
 
 use super::super::connection::Connection;
 use super::super::server::Shared;
-use super::super::slow_log::ENTRIES_MAX;
 use super::saving::path_part;
 use super::{PortCommand, help};
 use crate::node;
+use crate::node::traffic::slow_log::ENTRIES_MAX;
 
 pub(super) const ROWS: &[PortCommand] = &[
     PortCommand::now("config|get", 0, get),
@@ -136,12 +136,12 @@ const PARAMETERS: &[Parameter] = &[
     Parameter("slave-read-only", |_| "yes".to_owned(), IMMUTABLE),
     Parameter(
         "slowlog-log-slower-than",
-        |shared| shared.slow_log.slower_than().to_string(),
+        |shared| shared.traffic.slow_log.slower_than().to_string(),
         Setter::Parse(|value| number(value).map(Change::SlowerThan)),
     ),
     Parameter(
         "slowlog-max-len",
-        |shared| shared.slow_log.entries_max().to_string(),
+        |shared| shared.traffic.slow_log.entries_max().to_string(),
         Setter::Parse(|value| {
             let count = usize::try_from(number(value)?).ok().filter(|count| *count <= ENTRIES_MAX);
             let text = || format!("argument must be between 0 and {ENTRIES_MAX}");
@@ -379,8 +379,8 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
     let shared = &connection.shared;
     for change in changes {
         match change {
-            Change::SlowerThan(micros) => shared.slow_log.set_slower_than(micros),
-            Change::SlowEntries(count) => shared.slow_log.set_entries_max(count),
+            Change::SlowerThan(micros) => shared.traffic.slow_log.set_slower_than(micros),
+            Change::SlowEntries(count) => shared.traffic.slow_log.set_entries_max(count),
             Change::Inert(name, value) => drop(shared.inert_settings.lock().insert(name, value)),
             Change::Notify(_) | Change::Shared(..) => {}
         }
@@ -389,6 +389,7 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
 }
 
 fn reset_stats(connection: &mut Connection, _: &[Bytes]) {
+    connection.shared.traffic.counts.reset();
     connection.shared.stats.reset(connection.shared.backend.key_stats());
     connection.ok();
 }

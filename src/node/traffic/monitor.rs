@@ -1,10 +1,10 @@
-//! MONITOR: formats this node's client commands and queues them for each monitoring connection.
+//! MONITOR: formats this node's commands and queues them for each listener.
 //!
 //! Invariants: without a monitor, a command costs one atomic load; each queue is bounded, and
 //! dropped lines are counted and reported.
 
 use std::collections::VecDeque;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -19,11 +19,15 @@ use super::slow_log::abbreviate;
 const WORDS_MAX: usize = 128;
 const BYTES_MAX: usize = 1024;
 
+/// The client and the command of a line that tells how many lines are missing.
+pub(crate) const LOSS_CLIENT: &str = "quorate:0";
+pub(crate) const LOSS_COMMAND: &str = "quorate.lost";
+
 /// Maximum bytes queued per monitor.
 const QUEUE_MAX: usize = 4 * 1024 * 1024;
 
 #[derive(Debug, Default)]
-pub(super) struct Monitors {
+pub(crate) struct Monitors {
     count: AtomicUsize,
     feeds: Mutex<Vec<Arc<Feed>>>,
 }
@@ -41,15 +45,15 @@ struct Queue {
     lost: u64,
 }
 
-/// One connection's MONITOR feed. Unregisters on drop.
+/// One listener's feed. Unregisters on drop.
 #[derive(Debug)]
-pub(super) struct Monitor {
+pub(crate) struct Monitor {
     monitors: Arc<Monitors>,
     feed: Arc<Feed>,
 }
 
 impl Monitors {
-    pub(super) fn register(self: &Arc<Self>) -> Monitor {
+    pub(crate) fn register(self: &Arc<Self>) -> Monitor {
         let feed = Arc::new(Feed::default());
         let mut feeds = self.feeds.lock();
         feeds.push(Arc::clone(&feed));
@@ -57,11 +61,17 @@ impl Monitors {
         Monitor { monitors: Arc::clone(self), feed }
     }
 
-    pub(super) fn has_monitors(&self) -> bool {
+    pub(crate) fn has_monitors(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    pub(super) fn broadcast(&self, at: Timestamp, database: u8, client: &str, words: &[Bytes]) {
+    pub(crate) fn broadcast(
+        &self,
+        at: Timestamp,
+        database: u8,
+        client: &dyn Display,
+        words: &[Bytes],
+    ) {
         let line: Arc<str> = format_line(at, database, client, words).into();
         for feed in &*self.feeds.lock() {
             feed.queue.lock().push(&line);
@@ -86,19 +96,20 @@ impl Queue {
             return Some(line);
         }
         let lost = std::mem::take(&mut self.lost);
-        (lost > 0).then(|| format!("0.000000 [0 quorate] \"quorate.lost\" \"{lost}\"").into())
+        (lost > 0)
+            .then(|| format!("0.000000 [0 {LOSS_CLIENT}] \"{LOSS_COMMAND}\" \"{lost}\"").into())
     }
 }
 
 impl Monitor {
-    pub(super) fn try_next(&self) -> Option<Arc<str>> {
+    pub(crate) fn try_next(&self) -> Option<Arc<str>> {
         self.feed.queue.lock().pop()
     }
 
     /// Waits for the next line.
     ///
     /// Cancel safety: safe.
-    pub(super) async fn next(&self) -> Arc<str> {
+    pub(crate) async fn next(&self) -> Arc<str> {
         loop {
             if let Some(line) = self.try_next() {
                 return line;
@@ -117,7 +128,7 @@ impl Drop for Monitor {
 }
 
 /// Formats a line as Redis does, with credentials redacted.
-fn format_line(at: Timestamp, database: u8, client: &str, words: &[Bytes]) -> String {
+fn format_line(at: Timestamp, database: u8, client: &dyn Display, words: &[Bytes]) -> String {
     let millis = at.as_millis();
     let mut line = format!("{}.{:03}000 [{database} {client}]", millis / 1000, millis % 1000);
     let name = words.first().map_or(&b""[..], |name| name);
@@ -127,15 +138,15 @@ fn format_line(at: Timestamp, database: u8, client: &str, words: &[Bytes]) -> St
             line.push_str(" \"(redacted)\"");
             continue;
         }
-        line.push_str(" \"");
+        line.push(' ');
         quote(word, &mut line);
-        line.push('"');
     }
     line
 }
 
-/// Source: Redis 7.2, `sdscatrepr`.
-fn quote(word: &[u8], line: &mut String) {
+/// Appends `word` in double quotes. Source: Redis 7.2, `sdscatrepr`.
+pub(crate) fn quote(word: &[u8], line: &mut String) {
+    line.push('"');
     for byte in word {
         match byte {
             b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
@@ -148,6 +159,7 @@ fn quote(word: &[u8], line: &mut String) {
             _ => write!(line, "\\x{byte:02x}").expect("a string takes all that is written"),
         }
     }
+    line.push('"');
 }
 
 #[cfg(test)]
@@ -161,7 +173,7 @@ mod tests {
     #[test]
     fn lines_match_redis_and_redact_credentials() {
         let at = Timestamp::from_millis(1_339_518_083_107);
-        let line = |request: &[&'static [u8]]| format_line(at, 3, "127.0.0.1:5", &words(request));
+        let line = |request: &[&'static [u8]]| format_line(at, 3, &"127.0.0.1:5", &words(request));
         let prefix = "1339518083.107000 [3 127.0.0.1:5]";
         assert_eq!(
             line(&[b"SET", b"k", b"a\"\n\x01\xff"]),
@@ -179,7 +191,7 @@ mod tests {
         let long = vec![Bytes::from(vec![b'x'; BYTES_MAX]); WORDS_MAX];
         let count = QUEUE_MAX / BYTES_MAX / WORDS_MAX + 7;
         for _ in 0..count {
-            monitors.broadcast(Timestamp::ZERO, 0, "c", &long);
+            monitors.broadcast(Timestamp::ZERO, 0, &"c", &long);
         }
         let lines: Vec<_> = std::iter::from_fn(|| monitor.try_next()).collect();
         let (last, shown) = lines.split_last().unwrap();

@@ -1,6 +1,6 @@
 //! SLOWLOG: the slow commands of this node.
 //!
-//! `driver.rs` measures the time, which includes consensus. Invariant: there are at most
+//! Each interface measures the time, which includes consensus. Invariant: there are at most
 //! `slowlog-max-len` entries, each with only a short excerpt of its command.
 
 use std::collections::VecDeque;
@@ -11,45 +11,42 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_base::time::Timestamp;
 
-use super::registry::ClientHandle;
-
 /// How many arguments of a command are kept, and how many bytes of each. Source: Redis 7.2,
 /// `SLOWLOG_ENTRY_MAX_ARGC`.
 const WORDS_MAX: usize = 32;
 const BYTES_MAX: usize = 128;
 
 /// Upper bound for `slowlog-max-len`; about 16 MiB of entries.
-pub(super) const ENTRIES_MAX: usize = 4096;
+pub(crate) const ENTRIES_MAX: usize = 4096;
 
 /// One command, or the first of several that were sent together.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
-    pub(super) id: u64,
+pub(crate) struct Entry {
+    pub(crate) id: u64,
     /// Completion time.
-    pub(super) at: Timestamp,
-    pub(super) duration: Duration,
-    pub(super) words: Vec<Bytes>,
-    pub(super) client: String,
-    pub(super) name: String,
+    pub(crate) at: Timestamp,
+    pub(crate) duration: Duration,
+    pub(crate) words: Vec<Bytes>,
+    pub(crate) client: String,
+    pub(crate) name: String,
 }
 
 /// The leading words of a command, kept until its duration is known.
 #[derive(Debug, Default)]
-pub(super) struct CommandExcerpt {
+pub(crate) struct CommandExcerpt {
     words: Vec<Bytes>,
     /// How many words the command has.
     count: usize,
 }
 
 impl CommandExcerpt {
-    pub(super) fn set(&mut self, words: &[Bytes]) {
-        self.words = words.iter().take(WORDS_MAX).cloned().collect();
-        self.count = words.len();
+    pub(crate) fn of(words: &[Bytes]) -> Self {
+        Self { words: words.iter().take(WORDS_MAX).cloned().collect(), count: words.len() }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct SlowLog {
+pub(crate) struct SlowLog {
     /// Threshold in microseconds. A negative value disables the log.
     slower_than: AtomicI64,
     recent: Mutex<RecentEntries>,
@@ -72,44 +69,43 @@ impl Default for SlowLog {
 }
 
 impl SlowLog {
-    pub(super) fn slower_than(&self) -> i64 {
+    pub(crate) fn slower_than(&self) -> i64 {
         self.slower_than.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_slower_than(&self, micros: i64) {
+    pub(crate) fn set_slower_than(&self, micros: i64) {
         self.slower_than.store(micros, Ordering::Relaxed);
     }
 
-    pub(super) fn entries_max(&self) -> usize {
+    pub(crate) fn entries_max(&self) -> usize {
         self.recent.lock().entries_max
     }
 
-    pub(super) fn set_entries_max(&self, entries_max: usize) {
+    pub(crate) fn set_entries_max(&self, entries_max: usize) {
         let mut recent = self.recent.lock();
         recent.entries_max = entries_max.min(ENTRIES_MAX);
         let entries_max = recent.entries_max;
         recent.entries.truncate(entries_max);
     }
 
-    pub(super) fn is_slow(&self, duration: Duration) -> bool {
+    pub(crate) fn is_slow(&self, duration: Duration) -> bool {
         u128::try_from(self.slower_than()).is_ok_and(|micros| duration.as_micros() >= micros)
     }
 
-    /// Records a batch: the command `first` and `more` further commands.
-    pub(super) fn record(
+    /// Records a batch: the command `first` and `more` further commands, from the client with this
+    /// address and name.
+    pub(crate) fn record(
         &self,
         at: Timestamp,
         duration: Duration,
         first: &CommandExcerpt,
         more: usize,
-        handle: &ClientHandle,
+        (client, name): (String, String),
     ) {
         let mut words = abbreviate(&first.words, first.count, WORDS_MAX, BYTES_MAX);
         if more > 0 {
             words.push(format!("... ({more} more commands)").into());
         }
-        let client = handle.address.to_string();
-        let name = handle.info().name;
         let mut recent = self.recent.lock();
         let id = recent.next_id;
         let entries_max = recent.entries_max;
@@ -118,16 +114,16 @@ impl SlowLog {
         recent.entries.truncate(entries_max);
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.recent.lock().entries.len()
     }
 
     /// Returns up to `count` entries, newest first.
-    pub(super) fn latest(&self, count: usize) -> Vec<Entry> {
+    pub(crate) fn latest(&self, count: usize) -> Vec<Entry> {
         self.recent.lock().entries.iter().take(count).cloned().collect()
     }
 
-    pub(super) fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.recent.lock().entries.clear();
     }
 }
