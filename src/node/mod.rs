@@ -71,7 +71,6 @@ pub mod traffic;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use quorate_base::ids::NodeId;
 use quorate_base::time::{Clock, Timestamp};
@@ -259,7 +258,7 @@ impl Node {
         &self.0.traffic
     }
 
-    pub(crate) fn uptime(&self) -> Duration {
+    pub(crate) fn uptime(&self) -> std::time::Duration {
         Clock::system().now().since(self.0.started)
     }
 

@@ -73,7 +73,7 @@ test("monitor follows each process, also one that starts later", async (t) => {
 test("MONITOR and SLOWLOG show each call of the node's own game once", async (t) => {
   const presence = new ClusterPresence({ alone: true, redis: 0 });
   const node = new Node(presence);
-  t.after(() => node.leave());
+  t.after(() => Promise.all([presence.shutdown(), node.leave()]));
   function open({ host, port }, request) {
     const socket = Object.assign(connect(port, host).setEncoding("utf8"), { text: "" });
     socket.on("data", (text) => (socket.text += text)).write(request);

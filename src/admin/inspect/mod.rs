@@ -27,7 +27,7 @@ pub use self::proxy::Proxy;
 use super::arguments::FleetSelector;
 use super::fleet::{Client, NodePreference, resolve_seeds};
 use super::target::{self, Environment, Target};
-use super::{Failure, plain};
+use super::{Failure, http, plain};
 use crate::node::config::Password;
 use crate::node::monitoring::operator::Request;
 
@@ -65,7 +65,17 @@ fn with_fleet<T>(
 
 impl Fleet {
     async fn open(selector: &FleetSelector, environment: Environment) -> Result<Self, Failure> {
-        let target = selector.target(&environment)?;
+        let target = selector.target(&environment).map_err(|failure| {
+            let FleetSelector { url, cluster, .. } = selector;
+            let is_named = url.is_some() || cluster.is_some() || environment.url.is_some();
+            if is_named || matches!(failure, Failure::Usage(_)) || http::is_closed(&environment.http) {
+                return failure;
+            }
+            Failure::Usage(format!(
+                "this command needs the secret of a cluster, in QUORATE_URL. Without one, use redis-cli on the Redis port of the node at {0}, or open {0}/data",
+                environment.http
+            ))
+        })?;
         let (client, node) = Client::open(&target, selector.preference()).await?;
         Ok(Self { selector: selector.clone(), environment, client, node: Mutex::new(node) })
     }
