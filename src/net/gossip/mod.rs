@@ -452,6 +452,10 @@ async fn report_termination(engine: Engine, stop_reason: watch::Sender<Option<St
     stop_reason.send_replace(Some(reason));
 }
 
+/// How long chitchat remembers that a fact was removed: longer than a node runs. Once it has
+/// forgotten one, it warns of each node that joins. A node removes only a few fixed names.
+const REMOVALS_KEPT: Duration = Duration::from_hours(24 * 365 * 30);
+
 /// Builds chitchat's configuration. Its failure detector only decides when a node is no longer
 /// gossiped about: roughly eight slow rounds after the node's last heartbeat.
 fn engine_config(config: &Config, local: &Own, seeds: &Seeds) -> ChitchatConfig {
@@ -470,7 +474,7 @@ fn engine_config(config: &Config, local: &Own, seeds: &Seeds) -> ChitchatConfig 
             initial_interval: slow,
             dead_node_grace_period: slow.saturating_mul(8),
         },
-        marked_for_deletion_grace_period: config.dead_grace,
+        marked_for_deletion_grace_period: REMOVALS_KEPT,
         catchup_callback: None,
         extra_liveness_predicate: None,
     }

@@ -24,6 +24,9 @@ const VERSIONS: (u16, u16) = (6, 6);
 const OFFERED_MIN: u16 = 2;
 const UPGRADE_ADVICE: &str =
     "runs a release before quorate 0.8.0; upgrade all nodes to 0.8.0 first";
+/// Ends the reason of a refusal because the dialled node has a successor. The close code is that of
+/// any refusal, so on the wire this text is the kind, and it must not change.
+const REPLACED: &str = "is here, as after a restart";
 /// Maximum size of a hello or its reply, in bytes.
 pub(super) const SIZE_MAX: usize = 64 * 1024;
 
@@ -83,6 +86,11 @@ pub(super) fn is_old_welcome(reply: &[u8]) -> bool {
     codec::decode_prefix::<Welcome>(reply).is_ok_and(|(welcome, _)| welcome.version < VERSIONS.0)
 }
 
+/// Returns `true` if a refusal only says that another node has taken the dialled one's address.
+pub(super) fn is_replaced(reason: &str) -> bool {
+    reason.ends_with(REPLACED)
+}
+
 /// Validates a peer's hello and returns the peer and the negotiated version. The error is a refusal
 /// reason worded to make sense on both sides.
 pub(super) fn validate(local: &Identity, hello: &[u8]) -> Result<(Remote, u16), String> {
@@ -111,9 +119,7 @@ pub(super) fn validate(local: &Identity, hello: &[u8]) -> Result<(Remote, u16), 
         hello.expected.filter(|id| *id != local.node && hello.node != local.node)
     {
         let node = local.node;
-        return Err(format!(
-            "node {expected} was expected, node {node} is here, as after a restart"
-        ));
+        return Err(format!("node {expected} was expected, node {node} {REPLACED}"));
     }
     Ok((Remote { id: hello.node, name: hello.name, address: hello.advertise }, version))
 }

@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use quorate_base::ordered::OrdMap;
 use tokio::time::Instant;
 
+use super::hello;
+
 /// Minimum interval between warnings of one kind about one address.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a node of an old release counts as running. Either side dials again within 5 s.
@@ -50,7 +52,10 @@ impl WarningLimiter {
             *self.refusal.lock() =
                 Some((Instant::now(), format!("no link to {address}: {reason}")));
         }
-        if self.is_due(limit_key(address, kind), kind) {
+        if hello::is_replaced(reason) {
+            // Each restart causes this. If a live member stays out of reach, the node reports that.
+            tracing::debug!(%address, "{reason}");
+        } else if self.is_due(limit_key(address, kind), kind) {
             match kind {
                 Kind::Dial => tracing::warn!(%address, "no link to this peer: {reason}"),
                 Kind::Handshake => tracing::warn!(%address, "refused a handshake: {reason}"),

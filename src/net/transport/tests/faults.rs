@@ -76,7 +76,7 @@ async fn a_silent_death_is_seen_within_the_idle_timeout() {
 async fn a_restart_at_the_same_address_is_noticed_with_the_next_packet() {
     let mut pair = echo_pair().await;
     pair.network.remove(address(2));
-    let (_two, incoming) = NodeSpec::default().start_as(&pair.network, 2, 22).await;
+    let (two, incoming) = NodeSpec::default().start_as(&pair.network, 2, 22).await;
     echo(incoming);
     pair.sender.send(Bytes::from_static(b"anybody there")).await.unwrap();
     let elapsed = wait_for_break(&mut pair.receiver).await;
@@ -84,6 +84,8 @@ async fn a_restart_at_the_same_address_is_noticed_with_the_next_packet() {
     // Dialling the old node's id is refused.
     let error = within_timeout(ping(&pair.one, &PEER_TWO)).await.unwrap_err();
     assert!(matches!(error, Error::Refused { .. }), "{error:?}");
+    assert!(!pair.one.0.0.warnings.has_warned(address(2), super::super::notice::Kind::Dial));
+    assert!(!two.0.0.warnings.has_warned(address(1), super::super::notice::Kind::Hello));
     let new = Peer { id: Some(id(22)), address: address(2) };
     assert_eq!(within_timeout(ping(&pair.one, &new)).await.unwrap().id, id(22));
 }
