@@ -46,7 +46,8 @@ pub(super) struct HostShared {
     origin: Instant,
     /// Until when the rooms of the latest departure wait for their background work.
     work_deadline: Mutex<Option<Duration>>,
-    pub(super) has_warned_of_slow_auth: AtomicBool,
+    /// How many calls of `Room::on_auth` in a row were slow. It stops at the one that is logged.
+    pub(super) slow_auths: AtomicU64,
 }
 
 impl HostShared {
@@ -61,7 +62,7 @@ impl HostShared {
             cut_off_ms: AtomicU64::new(0),
             origin: Instant::now(),
             work_deadline: Mutex::default(),
-            has_warned_of_slow_auth: AtomicBool::new(false),
+            slow_auths: AtomicU64::new(0),
         }
     }
 

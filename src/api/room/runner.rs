@@ -46,6 +46,8 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(1);
 /// For how long a room takes its process to be busy, after it has had to wait for its turn.
 const BUSY_FOR: Duration = Duration::from_secs(1);
 const SLOW_AUTH: Duration = Duration::from_millis(50);
+/// One slow call may only have waited for a CPU, so the warning needs this many in a row.
+const SLOW_AUTHS: u64 = 3;
 /// How many events that have caused a panic are remembered.
 const BARRED_MAX: usize = 1024;
 /// How often a room that handles no events checks whether it can go on.
@@ -337,9 +339,7 @@ impl Runner {
             self.batch = (self.batch.0 + 1, self.batch.1 + time);
             if is_auth {
                 self.game.core().schedule.owe_ticks(began_at..*now);
-            }
-            if is_auth && time > SLOW_AUTH {
-                self.warn_of_slow_auth(time);
+                self.note_auth(time);
             }
         }
         self.batch = (0, Duration::ZERO);
@@ -355,8 +355,11 @@ impl Runner {
         }
     }
 
-    fn warn_of_slow_auth(&self, time: Duration) {
-        if !self.shared.has_warned_of_slow_auth.swap(true, Ordering::Relaxed) {
+    fn note_auth(&self, time: Duration) {
+        let is_slow = time > SLOW_AUTH;
+        let next = |count| (count < SLOW_AUTHS).then_some(if is_slow { count + 1 } else { 0 });
+        let before = self.shared.slow_auths.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        if is_slow && before == Ok(SLOW_AUTHS - 1) {
             tracing::warn!(
                 room = self.path,
                 ?time,

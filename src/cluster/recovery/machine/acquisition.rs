@@ -224,9 +224,12 @@ impl Machine {
                 "took the store's lease, and continues from {source}, which is complete"
             );
         } else {
-            self.report_rollback(&format!(
+            // Unlike other rollbacks, this is what a store promises after a crash, so it is no error.
+            let text = format!(
                 "the fleet has taken the lease of the store {store}, and continues from {source}, which is complete up to {time}; later writes may be lost"
-            ));
+            );
+            tracing::warn!("{text}");
+            self.warning = Some(text);
         }
     }
 }
