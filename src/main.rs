@@ -1,12 +1,11 @@
 //! The `quorate` program: one node, or a whole cluster on this machine, from the command line.
 //!
-//! Sets up the logs and chooses the exit code: 0 after a clean end, 2 for wrong usage or
+//! Runs a command and chooses the exit code: 0 after a clean end, 2 for wrong usage or
 //! configuration, 1 otherwise. Invariant: standard output carries only answers and `ready` lines;
 //! logs and failures go to standard error.
 
 mod cli;
 
-use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -30,54 +29,28 @@ fn enable_background_purge() {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let result = match arguments.command {
-        Some(Command::Admin(command)) => command.run(),
-        Some(Command::CheckConfig(flags)) => cli::settings::check_config(&flags.file)
-            .and_then(|()| cli::answer(&format!("{}: ok\n", flags.file.display()))),
+    let exit_code = |result: Result<(), Failure>| result.map_or_else(|it| it.report(), |()| 0);
+    ExitCode::from(match arguments.command {
+        Some(Command::Admin(command)) => exit_code(command.run()),
+        Some(Command::CheckConfig(flags)) => exit_code(
+            cli::settings::check_config(&flags.file)
+                .and_then(|()| cli::answer(&format!("{}: ok\n", flags.file.display()))),
+        ),
         Some(Command::Follow(flags)) if flags.url.is_none() => {
-            cli::follow::control(&flags).and_then(|text| cli::answer(&text))
+            exit_code(cli::follow::control(&flags).and_then(|text| cli::answer(&text)))
         }
-        Some(Command::Follow(flags)) => {
-            log_to_stderr(INFO_FILTER).and_then(|()| cli::follow::run(&flags))
-        }
-        Some(Command::Dev(flags)) => {
-            log_to_stderr(WARN_FILTER).and_then(|()| cli::dev::dev(&flags))
-        }
-        Some(Command::Serve(flags)) => {
-            log_to_stderr(INFO_FILTER).and_then(|()| cli::serve::serve(&flags))
-        }
-        None => log_to_stderr(INFO_FILTER).and_then(|()| cli::serve::serve(&arguments.serve)),
-    };
-    result.map_or_else(|failure| ExitCode::from(failure.report()), |()| ExitCode::SUCCESS)
+        Some(Command::Follow(flags)) => run_nodes("info", || cli::follow::run(&flags)),
+        // The information of several nodes would bury the output.
+        Some(Command::Dev(flags)) => run_nodes("warn", || cli::dev::dev(&flags)),
+        Some(Command::Serve(flags)) => run_nodes("info", || cli::serve::serve(&flags)),
+        None => run_nodes("info", || cli::serve::serve(&arguments.serve)),
+    })
 }
 
-/// The filter for `info`, which quiets verbose dependencies. `openraft::raft` would log every call
-/// that hits a planned engine restart.
-const INFO_FILTER: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
-
-/// The default for `quorate dev`, so that the logs of several nodes do not bury its output.
-const WARN_FILTER: &str = "warn,openraft=error,openraft::raft=off";
-
-/// Sends logs to standard error, filtered by `QUORATE_LOG` or else by `default`.
-fn log_to_stderr(default: &str) -> Result<(), Failure> {
-    use tracing_subscriber::EnvFilter;
-    let usage_error = |message: String| Failure::Usage(format!("QUORATE_LOG: {message}"));
-    let filter = match std::env::var("QUORATE_LOG") {
-        Ok(text) if text.is_empty() => EnvFilter::new(default),
-        Ok(text) if text != "info" => {
-            EnvFilter::try_new(text).map_err(|error| usage_error(error.to_string()))?
-        }
-        Ok(_) => EnvFilter::new(INFO_FILTER),
-        Err(std::env::VarError::NotPresent) => EnvFilter::new(default),
-        Err(error @ std::env::VarError::NotUnicode(_)) => {
-            return Err(usage_error(error.to_string()));
-        }
-    };
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(io::stderr)
-        .with_ansi(io::stderr().is_terminal())
-        .init();
-    enable_background_purge();
-    Ok(())
+/// Runs a command that starts nodes, with a log at `level`. Returns the exit code.
+fn run_nodes(level: &str, command: impl FnOnce() -> Result<(), Failure>) -> u8 {
+    cli::log::run_logged(level, || {
+        enable_background_purge();
+        command()
+    })
 }

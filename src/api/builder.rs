@@ -46,9 +46,9 @@ use crate::server::Ports;
 ///
 /// # Logging
 ///
-/// quorate logs through `tracing`. Install a subscriber with the filter
-/// `info,openraft=error,openraft::raft=off,chitchat=warn`. Without that filter, the Raft library
-/// logs every heartbeat.
+/// quorate logs through `tracing`, and needs no filter. Install your subscriber before the node
+/// starts. It gets the routine lines of the Raft library only if it takes the target `openraft` at
+/// the level `debug`.
 #[derive(Clone, Debug, Default)]
 #[must_use = "no node runs before `start`"]
 pub struct Builder {

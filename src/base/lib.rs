@@ -10,6 +10,7 @@
 //! | `codec` | the encoding of values as bytes |
 //! | `ordered` | ordered maps, sets and sorting that generate little code |
 //! | `variables` | environment variables: those of the process, or JavaScript's `process.env` |
+//! | `log` | the log's variables, and the filter that keeps the Raft library quiet |
 //! | `signals.rs` | the signals that end a program |
 //!
 //! | where is | place |
@@ -28,6 +29,8 @@ pub mod codec;
 #[doc(hidden)]
 pub mod diagram;
 pub mod ids;
+#[doc(hidden)]
+pub mod log;
 #[doc(hidden)]
 pub mod ordered;
 #[doc(hidden)]

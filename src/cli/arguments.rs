@@ -21,7 +21,8 @@ use serde::de::value::StrDeserializer;
     after_help = "Without a command, quorate runs `serve`: a one-node cluster with the Redis port on 127.0.0.1:6379 and \
                   the HTTP port on 127.0.0.1:7380.\n\
                   With QUORATE_URL the node joins that fleet, and takes the next free ports if these are in use.\n\
-                  Logs go to standard error; QUORATE_LOG sets their level (error, warn, info, debug, trace).",
+                  Logs go to standard error; QUORATE_LOG sets their level (error, warn, info, debug, trace), and \
+                  QUORATE_LOG_FORMAT=json writes them as JSON.",
     args_conflicts_with_subcommands = true
 )]
 pub(crate) struct Arguments {

@@ -7,6 +7,7 @@ pub(crate) mod arguments;
 pub(crate) mod dev;
 pub(crate) mod file_limit;
 pub(crate) mod follow;
+pub(crate) mod log;
 pub(crate) mod serve;
 pub(crate) mod settings;
 mod signals;

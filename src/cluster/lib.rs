@@ -561,9 +561,7 @@ impl Consensus {
     /// Stops the engine. Pending calls fail.
     pub async fn stop(&self) {
         self.stop_tasks().await;
-        if let Err(error) = self.shared.replica.raft().shutdown().await {
-            tracing::warn!(%error, "consensus did not stop cleanly");
-        }
+        self.shared.replica.stop_engine().await;
         self.shared.replica.state.pending.fail_all();
         // This node may be a voter without knowing it yet. Unless the leader has released it, leave
         // proof of its death, or the other voters could wait for it forever.

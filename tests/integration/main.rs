@@ -6,6 +6,8 @@
 mod bound;
 mod fleet;
 mod follow;
+#[cfg(feature = "cli")]
+mod log;
 mod membership;
 mod room_calls;
 mod rooms;

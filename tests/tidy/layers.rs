@@ -14,7 +14,9 @@ const CRATES: &[&str] = &["base", "data", "net", "disk", "raft", "cluster"];
 /// The layers, the lowest first. A module may name only modules of lower layers. A folder's own
 /// entry stands for its files that have none.
 const LAYERS: &[&[&str]] = &[
-    &["base/ids", "base/time", "base/task", "base/codec", "base/ordered", "base/variables", "base"],
+    &["base/ids", "base/time", "base/codec", "base/ordered", "base/variables"],
+    &["base/log"],
+    &["base/task", "base"],
     &["data/rdb"],
     &["data/command", "data/resp"],
     &["data/keyspace"],

@@ -10,8 +10,8 @@ use std::time::Duration;
 use cluster_tests::harness::client::{Arrival, Client, REPLY_DEADLINE};
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{
-    Cluster, FORM_DEADLINE, Node, NodeOptions, Signal, binary, free_addresses, http_get, keygen,
-    wait_for,
+    Cluster, FORM_DEADLINE, Node, NodeOptions, Process, Signal, binary, free_addresses, http_get,
+    keygen, wait_for,
 };
 use cluster_tests::harness::reply::Reply;
 use tempfile::TempDir;
@@ -425,5 +425,46 @@ fn free_addresses_are_distinct() -> Outcome {
     let addresses = free_addresses(20)?;
     let distinct: std::collections::BTreeSet<SocketAddr> = addresses.iter().copied().collect();
     assert_eq!(distinct.len(), 20);
+    Ok(())
+}
+
+#[tokio::test]
+async fn json_log_has_the_start_and_the_failure_as_objects() -> Outcome {
+    let _guard = CPU_LOCK.read().await;
+    let folder = tempfile::tempdir()?;
+    let taken = TcpListener::bind("127.0.0.1:0")?;
+    let serve = |name: &str, resp: &str| {
+        let mut command = Command::new(binary()?);
+        command.args(["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--resp", resp]);
+        command.env("QUORATE_RENDEZVOUS", folder.path().join(name));
+        command.env("QUORATE_LOG_FORMAT", "json").env_remove("QUORATE_LOG");
+        Process::start(name, command, folder.path())
+    };
+    let objects = |log: String| -> Vec<serde_json::Value> {
+        log.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+    };
+    let healthy = serve("healthy", "127.0.0.1:0")?;
+    let has_started = || async {
+        let log = healthy.log();
+        let is_whole = log.contains("quorate::start") && log.ends_with('\n');
+        if is_whole { Ok(log) } else { Err(Failure::new(log)) }
+    };
+    let lines = objects(wait_for("the start", FORM_DEADLINE, has_started).await?);
+    let start = lines.iter().find(|line| line["target"] == "quorate::start").unwrap();
+    assert!(start["message"].as_str().unwrap().starts_with("the cluster "), "{start}");
+
+    let mut refused = serve("refused", &taken.local_addr()?.to_string())?;
+    assert_eq!(refused.wait(FORM_DEADLINE).await?.code(), Some(2));
+    assert_eq!(objects(refused.log()).last().unwrap()["level"], "ERROR");
+    Ok(())
+}
+
+#[tokio::test]
+async fn unknown_log_level_or_format_is_refused() -> Outcome {
+    for (name, value) in [("QUORATE_LOG", "warning"), ("QUORATE_LOG_FORMAT", "xml")] {
+        let mut options = node_options("one");
+        options.environment.insert(name.to_owned(), value.to_owned());
+        expect_refusal(options, &[name, value]).await?;
+    }
     Ok(())
 }

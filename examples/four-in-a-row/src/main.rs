@@ -9,12 +9,9 @@ use quorate::Node;
 
 use crate::web::App;
 
-/// Filters out routine logs from quorate's dependencies.
-const LOG: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
-
 /// Usage: `four-in-a-row [GAME_IP:PORT [CLUSTER_PAGE_IP:PORT]]`
 fn main() -> anyhow::Result<()> {
-    tracing_subscriber::fmt().with_env_filter(LOG).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let mut arguments = std::env::args().skip(1);
     let address = arguments.next().unwrap_or_else(|| "0.0.0.0:2567".to_owned());
     let mut builder = Node::builder().cluster("four-in-a-row");

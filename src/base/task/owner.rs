@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::Threads;
+use crate::log::Quiet;
 
 /// Gets the name of a task that has panicked.
 type Handler = Box<dyn FnOnce(&'static str) + Send>;
@@ -23,6 +24,8 @@ pub struct Owner {
     /// Is set if the node has started on these threads. Its tasks run there, whoever spawns them.
     threads: Option<&'static Threads>,
     state: Arc<Mutex<State>>,
+    /// The subscriber of the node's own tasks. Those of the game keep the program's.
+    pub quiet: Quiet,
     #[cfg(any(test, feature = "testing"))]
     pub faults: Arc<super::Faults>,
 }
@@ -38,6 +41,7 @@ impl Default for Owner {
         Self {
             threads: Threads::current(),
             state: Arc::default(),
+            quiet: Quiet::default(),
             #[cfg(any(test, feature = "testing"))]
             faults: Arc::default(),
         }
@@ -51,6 +55,12 @@ impl fmt::Debug for Owner {
 }
 
 impl Owner {
+    /// Creates the owner that the layers of a new node share.
+    #[must_use]
+    pub fn of_node() -> Self {
+        Self { quiet: Quiet::new(), ..Self::default() }
+    }
+
     /// Prepares a task whose panic is reported under `name`.
     pub fn task(&self, name: &'static str) -> Task {
         Task { owner: self.clone(), name }
@@ -110,7 +120,8 @@ impl Task {
         self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> BoxFuture<'static, T> {
-        self.watch_boxed(Box::pin(work))
+        let work = self.owner.quiet.around(Box::pin(work));
+        self.watch_boxed(work)
     }
 
     fn watch_boxed<T: Send + 'static>(self, work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {

@@ -231,7 +231,7 @@ impl Transport {
         let (inbox_tx, inbox) = mpsc::channel(INCOMING_MAX);
         let shared = Arc::new(Shared {
             second_port: second_port::SecondPort::new(&inbox_tx),
-            owner: task::Owner::default(),
+            owner: task::Owner::of_node(),
             liveness: liveness::Liveness::new(identity.node, config.clone()),
             dial_slots: dial::DialSlots::new(&config),
             config,

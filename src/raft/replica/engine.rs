@@ -128,7 +128,7 @@ impl Engines {
                 // Until the engine's task has run, its metrics show no vote and no members.
                 raft.with_raft_state(|_| ()).await.map(|()| raft).map_err(RaftError::Fatal)
             };
-            let raft = started.boxed().await;
+            let raft = links.transport.task_owner().quiet.around(started.boxed()).await;
             *self.started_at.lock() = Instant::now();
             let raft = raft.map_err(|error| {
                 disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
@@ -181,9 +181,7 @@ impl EngineKey {
         // Set first, so that `tasks::failed` does not mistake the shutdown for a crash.
         engines.phase.send_replace(Phase::Restarting);
         let raft = replica.raft();
-        if let Err(error) = raft.shutdown().await {
-            tracing::warn!(%error, "the engine did not stop cleanly");
-        }
+        replica.stop_engine().await;
         // The apply task can outlive the shutdown.
         engines.gate.lock().close();
         replica.state.test_hook.report(|| Seen::EngineStopped);
@@ -215,7 +213,16 @@ impl Replica {
         let _guard = self.engines.hold().await;
         self.engines.phase.send_replace(Phase::Failed(reason));
         // The embedding program may keep running, and must get no further write acknowledged.
-        let _stopped = self.raft().shutdown().await;
+        self.stop_engine().await;
+    }
+
+    /// Stops the current engine, and waits for its end.
+    pub async fn stop_engine(&self) {
+        let raft = self.raft();
+        let quiet = &self.links.transport.task_owner().quiet;
+        if let Err(error) = quiet.around(raft.shutdown().boxed()).await {
+            tracing::warn!(%error, "the engine did not stop cleanly");
+        }
     }
 }
 

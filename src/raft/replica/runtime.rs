@@ -1,10 +1,11 @@
 //! Tells openraft to run on Tokio, but with the watch channel of `watch_channel.rs`, which takes
-//! less CPU time than Tokio's.
+//! less CPU time than Tokio's. Its tasks are as quiet as the one that has started the engine.
 
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
+use quorate_base::log::Quiet;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::error::Elapsed;
 use tokio::time::{Sleep, Timeout};
@@ -32,7 +33,7 @@ impl AsyncRuntime for EngineRuntime {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        TokioRuntime::spawn(future)
+        TokioRuntime::spawn(Quiet::current().around(Box::pin(future)))
     }
 
     fn sleep(duration: Duration) -> Sleep {
