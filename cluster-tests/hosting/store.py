@@ -263,7 +263,7 @@ def outage(fleet, fault):
         fleet.set_fault(fleet.seeds, fault)
         for _ in range(5):
             time.sleep(seconds / 5)
-            memory.append(int(max(it.metric("process_resident_memory_bytes") for it in pods)) >> 20)
+            memory.append(int(max(it.metric("quorate_process_resident_memory_bytes") for it in pods)) >> 20)
         assert problem(pods, "is behind") and pods[0].metric("quorate_store_copy_age_seconds") > 10
         fleet.set_fault(fleet.seeds, None)
         until(lambda: not problem(pods, "store") and pods[0].metric("quorate_store_copy_age_seconds") < 3)

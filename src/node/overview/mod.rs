@@ -55,7 +55,7 @@ pub(crate) use self::process::{Process, gather_processes};
 pub(super) use self::recording::Recorder;
 pub(crate) use self::remote::{Call, PageQuery, call_replica};
 pub(crate) use self::replica_count::ReplicaCounter;
-pub(crate) use self::rooms::RUST_ROOMS_KEY;
+pub(crate) use self::rooms::{RUST_ROOMS_KEY, listings};
 use super::Node;
 use crate::node::game_rooms::deferred::{READERS_QUERY, RECALL_QUERY};
 use crate::node::handles::Handles;

@@ -175,7 +175,7 @@ fn hashes_named(node: &Node, name: &'static [u8]) -> Vec<(u8, Bytes)> {
 }
 
 /// Returns the hashes that list rooms, each with its database.
-fn listings(node: &Node) -> Vec<(u8, Bytes)> {
+pub(crate) fn listings(node: &Node) -> Vec<(u8, Bytes)> {
     let mut keys = hashes_named(node, ROOMS_KEY);
     keys.push((0, Bytes::from_static(RUST_ROOMS_KEY)));
     keys

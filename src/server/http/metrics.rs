@@ -1,13 +1,15 @@
 //! The status as Prometheus text.
 //!
-//! Dashboards read the names, so metrics are added but never renamed. Invariant: label values are
-//! escaped, so no name can forge a line. Source: Prometheus text exposition format 0.0.4.
+//! Dashboards read the names, so a new name needs an upgrade step. Invariants: each name begins
+//! with `quorate_`; label values are escaped, so no name can forge a line.
+//! Source: Prometheus text exposition format 0.0.4.
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
 use quorate_cluster::StoreStatus;
 
+use crate::node::game_rooms::census::{Census, Count};
 use crate::node::monitoring::meter::CLASSES;
 use crate::node::monitoring::system;
 use crate::node::status::{
@@ -67,6 +69,21 @@ pub(super) fn render(status: &Status) -> String {
     peer_streams(&mut out, &status.lanes);
     subscribers(&mut out, &status.subscribers);
     process(&mut out);
+    out
+}
+
+/// Returns the metrics of the fleet's rooms, which the status does not have.
+pub(super) fn rooms(census: &Census) -> String {
+    let mut out = String::new();
+    let mut gauges = |name, help, value: fn(&Count) -> u64| {
+        header(&mut out, "gauge", name, help);
+        for (kind, count) in census.iter() {
+            sample(&mut out, &format!("{name}{{type=\"{}\"}}", escaped(kind)), value(count));
+        }
+    };
+    gauges("quorate_rooms", "Rooms in the whole cluster, by type.", |it| it.rooms);
+    let help = "Players and reserved seats in the whole cluster, by the type of their room.";
+    gauges("quorate_players", help, |it| it.players);
     out
 }
 
@@ -180,15 +197,15 @@ fn requests(out: &mut String, stats: &RequestsStatus) {
     counter(out, "quorate_requests_failed_total", failed, stats.failed);
 }
 
-/// Writes the standard process metrics. Source:
-/// <https://prometheus.io/docs/instrumenting/writing_clientlibs/#process-metrics>.
+/// Writes the metrics of the process. The standard names would clash with those of a game's own
+/// client library, if both share a page.
 fn process(out: &mut String) {
     if let Some(bytes) = system::Memory::read().resident {
         let help = "Resident memory of this process, in bytes.";
-        gauge(out, "process_resident_memory_bytes", help, bytes);
+        gauge(out, "quorate_process_resident_memory_bytes", help, bytes);
     }
     if let Some([system, user]) = system::processor_time() {
-        let name = "process_cpu_seconds_total";
+        let name = "quorate_process_cpu_seconds_total";
         header(out, "counter", name, "User and system CPU time of this process, in seconds.");
         sample(out, name, (system + user).as_secs_f64());
     }

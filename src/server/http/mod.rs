@@ -60,6 +60,7 @@ use self::listener::BoundedListener;
 use self::recover::RecoverFn;
 use self::token::Token;
 use crate::node::Node;
+use crate::node::game_rooms::census::{self, Census};
 use crate::node::status::{self, NodeStatus, Status};
 use crate::server::migration::Bridge;
 
@@ -70,6 +71,10 @@ trait StatusSource: Send + Sync {
 
     fn is_game_starting(&self) -> bool {
         false
+    }
+
+    fn census(&self) -> BoxFuture<'_, Census> {
+        Box::pin(std::future::ready(Census::new()))
     }
 }
 
@@ -84,6 +89,10 @@ impl StatusSource for Node {
 
     fn is_game_starting(&self) -> bool {
         self.is_game_starting()
+    }
+
+    fn census(&self) -> BoxFuture<'_, Census> {
+        Box::pin(census::take(self))
     }
 }
 
@@ -243,5 +252,6 @@ async fn status_json(State(source): State<Arc<dyn StatusSource>>) -> Response {
 
 async fn metrics_text(State(source): State<Arc<dyn StatusSource>>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, metrics::render(&source.status_of(false))).into_response()
+    let rooms = metrics::rooms(&source.census().await);
+    (kind, metrics::render(&source.status_of(false)) + &rooms).into_response()
 }

@@ -81,6 +81,14 @@ class Ports {
     return JSON.parse(await shared.askWithinLimit((call) => shared.native.addresses(call)));
   }
 
+  /** @type {import("./ports").Ports["metrics"]} */
+  async metrics() {
+    checkCount("metrics", arguments, 0);
+    const shared = this.#shared;
+    const [, body] = await shared.askWithinLimit((call) => shared.native.httpGet(call, "/metrics"));
+    return body.toString();
+  }
+
   /** @type {import("./ports").Ports["handler"]} */
   handler(options = {}) {
     if (typeof options !== "object" || options === null || Object.keys(options).some((name) => name !== "path")) {

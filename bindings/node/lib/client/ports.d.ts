@@ -34,6 +34,11 @@ export interface Ports {
    */
   addresses(): Promise<{ http: string | null; redis: string | null }>;
   /**
+   * Returns the text of `/metrics`, without the need for a port. Each name begins with `quorate_`, so you can append it
+   * to the page of prom-client.
+   */
+  metrics(): Promise<string>;
+  /**
    * Returns a handler for the status page, `/healthz`, `/readyz`, `/status` and `/metrics`. Other requests go to
    * `next`, or get 404. Set `path` to the mount path if your server leaves it in `request.url`. Express strips it, and
    * so needs no `path`.

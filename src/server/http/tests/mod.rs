@@ -250,7 +250,9 @@ async fn metrics_are_prometheus_text_with_escaped_labels() {
 fn all_metrics() -> String {
     let mut store = StoreStatus::default();
     store.copy_age_ms = Some(1);
-    metrics::render(&Status { store: Some(store), ..status(State::Ready, None) })
+    let census = Census::from_iter([("duel".to_owned(), census::Count::default())]);
+    let status = Status { store: Some(store), ..status(State::Ready, None) };
+    metrics::render(&status) + &metrics::rooms(&census)
 }
 
 #[test]
