@@ -439,7 +439,7 @@ export interface Commands<T = string> extends Leaderboard<T> {
   set(key: Data, value: Data | number, options?: { ttlMs?: number; if?: "absent" | "present" }): Promise<boolean>;
   del(...keys: Data[]): Promise<number>;
   exists(key: Data): Promise<boolean>;
-  /** Sets the time to live of a key, in milliseconds. Returns `true` if the key exists. */
+  /** Sets the time to live of a key in milliseconds, unlike a presence. Returns `true` if the key exists. */
   expire(key: Data, ttlMs: number): Promise<boolean>;
   /** Returns the remaining time to live in milliseconds, -1 if the key does not expire, or -2 if it is missing. */
   ttl(key: Data): Promise<number>;
@@ -603,11 +603,30 @@ export type Change<T = string> =
   | { type: "set"; field: T; value: T }
   | { type: "removed"; field: T };
 
+/** A logger such as pino, winston or `console`. */
+export type Logger = Record<"error" | "warn" | "info" | "debug", (...line: any[]) => unknown>;
+
+/**
+ * Sends the log of all nodes of this process, and the warnings of this package, to `logger` instead of standard error.
+ * `null` undoes that. Call it before you create a node. If several threads call it, the last one gets the nodes' lines.
+ *
+ * pino and winston get a message, and its details as the field `quorate`. Any other logger gets one string.
+ * `QUORATE_LOG` chooses the lines, which by default are the warnings, the errors and the line of a start.
+ *
+ * A node never waits for the logger. Up to 1 MiB of lines wait for the event loop. Beyond that the oldest are dropped,
+ * and a warning counts them. The waiting lines reach the logger before the process exits, so they are lost only if it
+ * is killed or crashes in native code, or if the logger does not flush its own buffer.
+ *
+ * A line goes to standard error if the logger throws, if the event loop takes no line for 5 s, or if the node logs it
+ * during the process' event `exit`.
+ */
+export declare function setLogger(logger: Logger | null): void;
+
 export interface Node extends Leaderboard {}
 /**
  * A node of the cluster, which gives any Node.js program its keys, messages and claims. `docs/embed/node.md` is the
- * introduction. The node keeps the event loop alive only while a call is pending, a `follow` loop runs, or a byte
- * stream is read. Warnings go to standard error, and `QUORATE_LOG` sets how much is logged.
+ * introduction. The node keeps the event loop alive only while a call is pending, a `follow` loop or a `singleton`
+ * runs, or a byte stream is read. Its log goes to standard error, unless you call `setLogger`.
  *
  * ## Calls
  *
@@ -859,6 +878,23 @@ export declare class Node implements Commands {
    * If the call fails, even with `UNKNOWN`, the node releases the name in case it was granted.
    */
   claim(name: Data, options?: { keepMs?: number }): Promise<Claim | null>;
+  /**
+   * Runs `job` in the background, in one of the processes that call this with `name`. Another process starts it when
+   * that one leaves or dies. Resolves once this process competes for the name, and returns a function that ends this.
+   * In a trial or a rehearsal of a release, the job never runs.
+   *
+   * The job gets the claim on `name`, in which it can save for its successor. Until it does, `claim.saved` is null or
+   * empty. A job that returns or throws is started again after a second, so it usually has a loop. An error gives the
+   * warning `QUORATE_SINGLETON_FAILED`.
+   *
+   * **End the job when `signal` aborts**, which it does when the claim is lost, at `leave`, and at a call of the
+   * returned function. The last two wait up to 5 s for the job, which can still save then, and release the name. This
+   * process does not run the job again before it has ended. The signal also aborts once the job has returned.
+   *
+   * A stalled or cut-off process runs on until it learns of its loss, so the job can run in two processes for a while.
+   * The former owner cannot save. Use `claim.epoch` to protect other stores.
+   */
+  singleton(name: string, job: (claim: Claim, signal: AbortSignal) => unknown): Promise<() => Promise<void>>;
   /**
    * Returns the id and the name of the node that owns a name, with the claim's epoch, or `null` if there is no owner.
    * This read sees every write that completed before it.

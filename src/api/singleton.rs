@@ -62,16 +62,44 @@ impl Node {
         self.spawn_game(format!("singleton {name}"), work);
         Ok(())
     }
+
+    /// Checks the name of a singleton.
+    ///
+    /// # Errors
+    /// See [`Node::singleton`].
+    #[doc(hidden)]
+    pub fn check_singleton(&self, name: &str) -> Result<()> {
+        let size = name.len();
+        let limit = self.key_max();
+        if size > limit {
+            let text = format!("a name of {size} bytes exceeds cluster.key_max of {limit} bytes");
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        Ok(())
+    }
+
+    /// Claims the singleton `name`, unless it has an owner or this is a trial.
+    ///
+    /// # Errors
+    /// Fails if the state is full, or the cluster does not reply.
+    #[doc(hidden)]
+    pub async fn claim_singleton(&self, name: &str) -> Result<Option<Claim>> {
+        if self.is_trial() || self.owner(name.as_bytes()).await?.is_some() {
+            return Ok(None);
+        }
+        let claim = self.take_claim(name.as_bytes(), Claim::KEEP_FOR_EVER, true).await?;
+        let Some(claim) = claim else { return Ok(None) };
+        if claim.saved().is_none_or(Bytes::is_empty) {
+            // Only a name with a saved state is reported as vacant.
+            claim.save(Bytes::new()).await?;
+        }
+        Ok(Some(claim.into_permanent()))
+    }
 }
 
 /// Returns the work of this node for the singleton `name`, which ends when the node does.
 pub(super) fn prepare(node: &Node, name: &str, start: Start) -> Result<BoxFuture<'static, ()>> {
-    let size = name.len();
-    let limit = node.key_max();
-    if size > limit {
-        let text = format!("a name of {size} bytes exceeds cluster.key_max of {limit} bytes");
-        return Err(Error::new(ErrorKind::Invalid, text));
-    }
+    node.check_singleton(name)?;
     let work = compete(node.clone(), name.to_owned(), start).boxed();
     let owner = node.clone();
     Ok(Box::pin(async move { owner.life().run_until_end(work).await }))
@@ -90,16 +118,7 @@ async fn compete(node: Node, name: String, mut start: Start) {
 }
 
 async fn run_if_free(node: &Node, name: &str, start: &mut Start) -> Result<()> {
-    if node.is_trial() || node.owner(name.as_bytes()).await?.is_some() {
-        return Ok(());
-    }
-    let claim = node.take_claim(name.as_bytes(), Claim::KEEP_FOR_EVER, true).await?;
-    let Some(claim) = claim else { return Ok(()) };
-    if claim.saved().is_none_or(Bytes::is_empty) {
-        // Only a name with a saved state is reported as vacant.
-        claim.save(Bytes::new()).await?;
-    }
-    let claim = Arc::new(claim.into_permanent());
+    let Some(claim) = node.claim_singleton(name).await?.map(Arc::new) else { return Ok(()) };
     let task = AssertUnwindSafe(async { start(Arc::clone(&claim)).await }).catch_unwind();
     tokio::select! {
         biased;

@@ -45,7 +45,7 @@ function missingAddon() {
   function fail() {
     throw new QuorateError("CONFIG", `the addon of quorate for ${platform} is missing. ${remedyIfMissing()}`);
   }
-  return { NativeNode: fail, gracePeriodMs: fail, runCommandLine: fail };
+  return { NativeNode: fail, gracePeriodMs: fail, openLog: fail, runCommandLine: fail };
 }
 
 function load() {

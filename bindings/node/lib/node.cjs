@@ -12,6 +12,7 @@ const { Leaderboard } = require("./leaderboard.cjs");
 const { Ports } = require("./client/ports.cjs");
 const { ClusterPresence } = require("./presence.cjs");
 const { openAlone } = require("./shared.cjs");
+const { Singleton } = require("./client/singleton.cjs");
 const { connect, listen } = require("./client/stream.cjs");
 
 /** How long a request waits for its reply unless it is told otherwise. */
@@ -175,6 +176,8 @@ limitArguments(Commands.prototype, {
 });
 
 class Node extends Commands {
+  #singletons = new Set();
+
   /** Begins to start a node, or takes that of a presence. Calls wait until it is ready. */
   constructor(options) {
     checkCount("a Node", arguments, 1);
@@ -229,7 +232,8 @@ class Node extends Commands {
 
   /** Ends what is under way, hands over, and leaves; a node that others in this process use goes on. */
   leave() {
-    return this.handle.leave();
+    if (this.#singletons.size === 0) return this.handle.leave();
+    return Promise.all([...this.#singletons].map((singleton) => singleton.stop())).then(() => this.handle.leave());
   }
 
   on(event, listener) {
@@ -356,6 +360,17 @@ class Node extends Commands {
     return claim(this.handle.shared, name, optionsOf("claim", options, "keepMs").keepMs, this.handle.isInternal);
   }
 
+  /** Runs `job(claim, signal)` in one of the processes that call this with `name`; gives a function that ends it here. */
+  async singleton(name, job) {
+    if (typeof name !== "string") throw new TypeError(`the name of a singleton must be a string, not ${typeof name}`);
+    checkFunction("a job", job);
+    const singleton = new Singleton(this.handle.shared, name, job);
+    this.#singletons.add(singleton);
+    singleton.ended.then(() => this.#singletons.delete(singleton));
+    await singleton.started;
+    return () => singleton.stop();
+  }
+
   /** Tells where a name lives; null if it has no owner. */
   async owner(name) {
     const owner = await ask(this.handle.shared, "owner", data("a name", name));
@@ -394,7 +409,7 @@ class Node extends Commands {
 // `leave`, `drain` and `cancelDrain` ignore arguments, because they serve as the listeners of signals.
 limitArguments(Node.prototype, {
   ...{ ready: 0, status: 0, publish: 2, send: 2, subscribe: 3, psubscribe: 3, channels: 1, request: 3, respond: 3 },
-  ...{ claim: 2, owner: 1, saved: 1, durable: 0, vacant: 3, listen: 2, connect: 2 },
+  ...{ claim: 2, singleton: 2, owner: 1, saved: 1, durable: 0, vacant: 3, listen: 2, connect: 2 },
 });
 
 exports.Node = Node;

@@ -4,7 +4,7 @@
 /**
  * The package reports problems with `process.emitWarning`. Each warning has the name `QuorateWarning`, and one of these
  * codes. Its text may change between releases, but its code does not. `node --disable-warning=CODE` hides the warnings
- * of one code.
+ * of one code. After `setLogger`, they go to that logger instead, with the field `code`.
  *
  * `QUORATE_IGNORED_OPTION`, `QUORATE_MODULE_COUNTER`, `QUORATE_NO_CALL_LOG`, `QUORATE_OUTPUT_NOT_HELD`,
  * `QUORATE_SAVE_NOT_STORED`, `QUORATE_TURNS_NOT_HELD` and `QUORATE_WALL_CLOCK_STEP` are no longer given, and will not get
@@ -232,6 +232,11 @@ export type WarningCode =
    * change of `version`. Otherwise check the release.
    */
   | "QUORATE_SAVE_REPLACED"
+  /**
+   * The job of `node.singleton` has thrown an error or ignores its signal, or its name cannot be claimed now. The node
+   * keeps trying. Remove the cause in the text.
+   */
+  | "QUORATE_SINGLETON_FAILED"
   /** A singleton room was lost, and its replacement has failed. Correct the error in the text. */
   | "QUORATE_SINGLETON_NOT_CREATED"
   /**

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate::node::{Claim, ClaimError};
 
 use crate::classes::{NativeNode, Word, bytes};
-use crate::port::Kind;
+use crate::port::{Kind, Port};
 use crate::value::{Failure, Value};
 
 /// The claims that JavaScript holds.
@@ -30,6 +30,31 @@ pub(crate) fn outcome(result: std::result::Result<(), ClaimError>) -> Value {
         Err(ClaimError::Lost { .. }) => Value::Boolean(false),
         Err(error) => error_value(&error),
     }
+}
+
+/// Keeps a new claim under `number` until it ends, and returns the answer to its request.
+fn granted(
+    result: std::result::Result<Option<Claim>, impl ToString>,
+    number: u32,
+    claims: Claims,
+    port: Arc<Port>,
+) -> Value {
+    let claim = match result {
+        Ok(Some(claim)) => claim,
+        Ok(None) => return Value::Null,
+        Err(error) => return error_value(&error),
+    };
+    let epoch = Value::Number(claim.epoch().cast_signed());
+    let saved = claim.saved().cloned().map_or(Value::Null, Value::Bytes);
+    let value = Value::Array(vec![epoch, saved, Value::Boolean(claim.is_given_up())]);
+    let lost = claim.lost();
+    claims.lock().insert(number, Arc::new(claim));
+    tokio::spawn(async move {
+        lost.await;
+        claims.lock().remove(&number);
+        port.send(Kind::Request, number, Value::Array(Vec::new()));
+    });
+    value
 }
 
 #[napi]
@@ -57,22 +82,27 @@ impl NativeNode {
                 Some(true) => node.take_claim(&name, keep, true).await,
                 Some(false) | None => node.claim_keeping(&name, keep).await,
             };
-            let claim = match claim {
-                Ok(Some(claim)) => claim,
-                Ok(None) => return Value::Null,
-                Err(error) => return error_value(&error),
-            };
-            let epoch = Value::Number(claim.epoch().cast_signed());
-            let saved = claim.saved().cloned().map_or(Value::Null, Value::Bytes);
-            let value = Value::Array(vec![epoch, saved, Value::Boolean(claim.is_given_up())]);
-            let lost = claim.lost();
-            claims.lock().insert(number, Arc::new(claim));
-            tokio::spawn(async move {
-                lost.await;
-                claims.lock().remove(&number);
-                port.send(Kind::Request, number, Value::Array(Vec::new()));
-            });
-            value
+            granted(claim, number, claims, port)
+        })
+    }
+
+    /// Rejects if `name` cannot be that of a singleton.
+    #[napi]
+    pub fn check_singleton(&self, call: u32, name: String) -> Result<()> {
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            let refusal = |error| error_value(&format!("ERR {error}"));
+            node.check_singleton(&name).map_or_else(refusal, |()| Value::Null)
+        })
+    }
+
+    /// Like `claim`, for a singleton.
+    #[napi]
+    pub fn claim_singleton(&self, call: u32, name: String, number: u32) -> Result<()> {
+        let claims = Arc::clone(&self.claims);
+        let port = Arc::clone(&self.port);
+        self.with_node(call, async move |node| {
+            granted(node.claim_singleton(&name).await, number, claims, port)
         })
     }
 

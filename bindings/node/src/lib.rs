@@ -2,7 +2,7 @@
 //!
 //! Defines the shapes that JavaScript sees, and orders calls that JavaScript does not await. The
 //! crate decides what a call means. Invariants: JavaScript is called only through a node's one
-//! channel (`port.rs`); nothing here keeps the event loop alive.
+//! channel (`port.rs`) and by the log; nothing here keeps the event loop alive.
 
 mod begin;
 mod call;
@@ -18,7 +18,7 @@ pub mod hosting;
 pub mod lending;
 mod life_sign;
 mod listen;
-mod log;
+pub mod log;
 mod options;
 #[cfg(target_os = "linux")]
 pub mod passing;

@@ -19,7 +19,12 @@ use crate::watchdog::Liveness;
 /// Number of pending items at which back pressure starts.
 const PENDING_MAX: usize = 4096;
 
-type Wake = ThreadsafeFunction<(), (), (), Status, false, true>;
+/// A function that other threads can call, and that does not keep the event loop alive.
+pub(crate) type Wake = ThreadsafeFunction<(), (), (), Status, false, true>;
+
+pub(crate) fn waker(wake: &Function<'_, (), ()>) -> napi::Result<Wake> {
+    wake.build_threadsafe_function::<()>().weak::<true>().callee_handled::<false>().build()
+}
 
 /// The type of an item. The values must match `lib/handle.cjs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,11 +78,7 @@ pub(crate) struct Port {
 impl Port {
     /// Creates a port that calls `wake` on the JavaScript thread when items are pending.
     pub(crate) fn new(wake: &Function<'_, (), ()>, hang_timeout: Duration) -> napi::Result<Self> {
-        let wake = wake
-            .build_threadsafe_function::<()>()
-            .weak::<true>()
-            .callee_handled::<false>()
-            .build()?;
+        let wake = waker(wake)?;
         let pending = Mutex::default();
         let liveness = Liveness::of_this_thread(hang_timeout);
         Ok(Self { pending, wake, drained: Notify::new(), liveness })

@@ -6,6 +6,7 @@ import { readSources } from "./sources.mjs";
 
 /** From the bottom up. A file loads only files of its own folder and of earlier rows. Types may refer to anything. */
 const LAYERS = [
+  ["log.cjs"],
   ["error.cjs", "internals", "location.cjs", "platform.cjs", "warnings.cjs"],
   ["internals/node", "internals/socket.io", "namespace.cjs"],
   ["process", "graph/reflect"],

@@ -1,5 +1,6 @@
 // One process of a test's cluster: does what it is told by its parent and says what it came to.
 // Owns: the messages that it has received. Does not own: any check. Invariant: it ends when its parent does.
+import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";
 import { answer, readSettings } from "../../../cluster-tests/rig/answer.mjs";
@@ -11,6 +12,8 @@ const received = [];
 const lobby = new Set();
 let counting;
 let held;
+const runs = [];
+let withdraw;
 let hasSurvived = false;
 
 const own = {
@@ -104,6 +107,19 @@ const own = {
     if (!held.lost.aborted) await new Promise((resolve) => held.lost.addEventListener("abort", resolve));
     return held.save("late").catch((error) => error.code);
   },
+  /** Competes for a singleton whose job saves when it begins and when it is told to end. */
+  async compete(name) {
+    withdraw = await node.singleton(name, async (claim, signal) => {
+      const run = { epoch: claim.epoch, saved: claim.saved?.toString() ?? "", isRunning: true };
+      await claim.save(`begun by ${process.pid}`);
+      runs.push(run);
+      if (!signal.aborted) await once(signal, "abort");
+      run.isRunning = false;
+      await claim.save(`ended by ${process.pid}`).catch((error) => (run.error = error.code));
+    });
+  },
+  runs: () => runs,
+  withdraw: () => withdraw(),
   echo: () => node.listen("echo", (stream) => stream.on("error", () => {}).pipe(stream)).then(() => true),
   async shutdown() {
     presence.shutdown();

@@ -192,12 +192,24 @@ async function claim(shared, name, keepMs, isInternal) {
   data("a name", name);
   if (keepMs !== undefined && !(Number.isSafeInteger(keepMs) && keepMs >= 0))
     throw new RangeError(`keepMs is a whole number from 0, not ${keepMs}`);
+  return request(shared, name, (number) => ask(shared, "claim", name, keepMs, number, isInternal));
+}
+
+/** Claims the name of a singleton; returns null if it has an owner. @param {any} shared @param {string} name */
+const claimSingleton = (shared, name) => request(shared, name, (number) => ask(shared, "claimSingleton", name, number));
+
+/**
+ * @param {any} shared
+ * @param {Data} name
+ * @param {(number: number) => Promise<[number, Buffer | null, boolean] | null>} send asks the addon for the claim
+ */
+async function request(shared, name, send) {
   const number = shared.next();
   // Create the `Claim` first, because the addon may report its loss before it answers this request.
   const made = new Claim(shared, number, name);
   let granted;
   try {
-    granted = await ask(shared, "claim", name, keepMs, number, isInternal);
+    granted = await send(number);
   } finally {
     if (!granted) shared.responders.delete(number);
   }
@@ -247,4 +259,4 @@ limitArguments(Claim.prototype, { save: 2, release: 1, finish: 0 });
 const numberOfClaim = Claim.numberOf;
 const delayClaim = Claim.delay;
 
-module.exports = { ask, claim, data, delayClaim, follow, numberOfClaim, survey };
+module.exports = { ask, claim, claimSingleton, data, delayClaim, follow, numberOfClaim, survey };

@@ -13,6 +13,7 @@ const { constants } = require("node:os");
 const { isMainThread } = require("node:worker_threads");
 const { interceptKill } = require("../internals/node/process.cjs");
 const { closePorts } = require("../internals/node/sockets.cjs");
+const { closeLog } = require("../log.cjs");
 
 /** @type {NodeJS.Signals[]} */
 const SIGNALS = ["SIGTERM", "SIGINT"];
@@ -114,6 +115,7 @@ class Exit {
 
   /** @param {boolean} hasFailed */
   #leave(hasFailed) {
+    closeLog();
     if (this.hasNodes) closePorts();
     for (const sender of this.#senders) sender.flushNow();
     this.#senders.clear();

@@ -122,12 +122,14 @@ async function handleBlock(call, isHung) {
   interrupt("stop()");
   await convict(call.room, fault);
   if (settings.leavesAtExit) reporter.native.leaveNow(true);
+  addon.closeLog(true);
   process.kill(process.pid, "SIGKILL");
   addon.exitAsKilled?.();
 }
 
 /** Reports the cause of a crash of the game's thread, which waits for that in the addon. @param {number} signal @param {number} memory */
 async function handleCrash(signal, memory) {
+  addon.closeLog(true);
   for (let next; parentPort && (next = receiveMessageOnPort(parentPort));) serve(next.message);
   const [call] = calls;
   const name = Object.entries(constants.signals).find(([, number]) => number === signal)?.[0];
