@@ -78,9 +78,10 @@ impl Observers {
         let others = self.replica.successors().into_iter();
         let alive = others.filter(|id| self.replica.is_alive(*id, Duration::from_secs(1)));
         let Some(successor) = alive.min_by_key(|id| self.replica.last_ack_age(*id)) else {
+            tracing::warn!(%node, %vote, "a node that has voted in a later term cannot follow until another voter can lead");
             return Answer::Refused { reason: "no other voter to lead in a later term".to_owned() };
         };
-        tracing::warn!(%node, %vote, %successor, "handing over, for a removed node has voted in a later term");
+        tracing::info!(%node, %vote, %successor, "handing over, for a removed node has voted in a later term");
         if !self.replica.transfer_to(successor).await {
             return Answer::Refused { reason: "the leader or the voters have changed".to_owned() };
         }
@@ -99,7 +100,7 @@ impl Observers {
             let call = Call::AdvanceTerm { node: self.replica.node, vote: own_vote };
             let peer = self.replica.links.peer(leader, &placement);
             let answer = self.replica.links.call(&peer, &call, OPEN_TIMEOUT).await;
-            tracing::warn!(vote = %own_vote, ?answer, "this node has voted in a later term than its group");
+            tracing::info!(vote = %own_vote, ?answer, "this node has voted in a later term than its group");
         }
     }
 
