@@ -3,16 +3,16 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test } from "node:test";
 import { freeUdpPort } from "../../../cluster-tests/rig/launch.mjs";
-import { LONG, Member, NO_TEST, haveThreeVoters, place } from "./cluster.mjs";
+import { LONG, Member, NO_TEST, haveThreeVoters, place, until } from "./cluster.mjs";
 
-/** These warnings are true on a busy machine, whatever the nodes do. */
-const OF_LOAD = /lacks processor time|was stalled|stood still/;
+/** These warnings are true: those of a busy machine, and that of a store's very first start. */
+const IS_TRUE = /lacks processor time|was stalled|stood still|the store has no state/;
 
 /** Returns the options and the variables of three processes with a URL, each with its own address and state folder. */
 async function withUrl(store) {
   const port = await freeUdpPort();
   const hosts = [1, 2, 3].map((number) => `127.0.0.${number}:${port}`);
-  const url = `quorate://${randomBytes(32).toString("hex")}@${hosts}/game`;
+  const url = `quorate://${randomBytes(32).toString("hex")}@${hosts}/game?voters=3`;
   return hosts.map((listen) => [{ url, listen, host: listen }, { QUORATE_RENDEZVOUS: place(), QUORATE_STORE: store }]);
 }
 
@@ -33,8 +33,9 @@ for (const [name, describe] of Object.entries(FLEETS)) {
       const [own, env] = settings[at];
       const variables = { ...NO_TEST, QUORATE_LOG: undefined, QUORATE_COPY: undefined, ...env };
       all.push((members[at] = new Member(own, variables, { keepsErrors: true })));
-      await members[at].says(/quorate::start/);
+      await members[at].call("node.ready");
       await members[at].call("node.incr", "starts");
+      await until("the start is logged", () => members[at].stderr.includes("quorate::start"), 60_000);
     };
     const settle = () => haveThreeVoters(() => members.map((member) => member.call("node.status")));
     const startAll = () => Promise.all([0, 1, 2].map(start)).then(settle);
@@ -54,7 +55,7 @@ for (const [name, describe] of Object.entries(FLEETS)) {
     await stopAll();
 
     await Promise.all(all.map((member) => member.finished));
-    const logs = all.map(({ stderr }) => stderr.trim().split("\n").filter((line) => !OF_LOAD.test(line)));
+    const logs = all.map(({ stderr }) => stderr.trim().split("\n").filter((line) => !IS_TRUE.test(line)));
     const isStart = (line) => /INFO quorate::start: the cluster 'game' has/.test(line);
     assert.deepEqual(logs.map((lines) => lines.filter((line) => !isStart(line))), all.map(() => []));
     assert.deepEqual(logs.map((lines) => lines.length), all.map(() => 1));

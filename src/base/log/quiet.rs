@@ -15,6 +15,14 @@ use tracing_core::span::Current;
 
 /// The target of openraft's calls. They log an error whenever they meet a planned engine restart.
 const CALLS: &str = "openraft::raft";
+/// The task that applies entries logs an error when its engine has been replaced. The engine itself
+/// logs any other failure of that task.
+const APPLY: &str = "openraft::core::sm::worker";
+
+/// Returns the directives with which a filter leaves out the same lines.
+pub(super) fn directives() -> String {
+    format!("openraft=error,{CALLS}=off,{APPLY}=off")
+}
 
 /// The subscriber for a node's tasks, if the program's own would show openraft's routine lines.
 #[derive(Clone, Debug, Default)]
@@ -53,7 +61,7 @@ impl Quiet {
 fn is_routine(metadata: &Metadata<'_>) -> bool {
     let target = metadata.target();
     target.starts_with("openraft")
-        && (*metadata.level() != Level::ERROR || target.starts_with(CALLS))
+        && (*metadata.level() != Level::ERROR || target.starts_with(CALLS) || target == APPLY)
 }
 
 /// The program's subscriber, without openraft's routine lines.

@@ -3,6 +3,7 @@
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
+use super::quiet;
 use crate::variables::Variables;
 
 /// The beginnings of the targets that a filter may name without a level.
@@ -50,17 +51,17 @@ pub fn filter(given: &str) -> Result<String, String> {
         }
     }
     let is_quiet = is_brief && !given.contains("openraft");
-    Ok(format!("{}{given}", if is_quiet { "openraft=error,openraft::raft=off," } else { "" }))
+    Ok(if is_quiet { format!("{},{given}", quiet::directives()) } else { given.to_owned() })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::filter;
+    use super::{filter, quiet};
 
     #[test]
     fn only_a_brief_log_leaves_the_raft_library_out() {
         for given in ["error", "WARN", "info", "warn,quorate_cluster=debug"] {
-            assert_eq!(filter(given), Ok(format!("openraft=error,openraft::raft=off,{given}")));
+            assert_eq!(filter(given), Ok(format!("{},{given}", quiet::directives())));
         }
         for given in ["off", "debug", "info,openraft=debug", "quorate_cluster"] {
             assert_eq!(filter(given).as_deref(), Ok(given));
