@@ -25,7 +25,9 @@ let current;
 
 /** @param {string} message @param {Record<string, unknown>} fields */
 const asText = (message, fields) =>
-  [`quorate: ${message}`, ...Object.entries(fields).map(([name, value]) => `${name}=${JSON.stringify(value)}`)].join(" ");
+  [`quorate: ${message}`, ...Object.entries(fields).map(([name, value]) => `${name}=${JSON.stringify(value)}`)].join(
+    " ",
+  );
 
 /** Writes to standard error, also during an exit. @param {string} line */
 function writeQuietly(line) {
@@ -69,7 +71,7 @@ function log(level, message, fields) {
 /** Passes the waiting lines on. Returns false if the time was up before the last one. @param {number} limitMs */
 function pass(limitMs) {
   const end = performance.now() + limitMs;
-  for (let line; (line = current?.addon.takeLogLine()); ) {
+  for (let line; (line = current?.addon.takeLogLine());) {
     const { level, message = "", ...fields } = JSON.parse(line);
     delete fields.timestamp;
     log(LEVELS.find((name) => name === String(level).toLowerCase()) ?? "debug", message, fields);

@@ -13,12 +13,15 @@ const told = new Set();
 
 /** Returns whether Node.js was told to hide a warning. @param {Code} code */
 const isDisabled = (code) =>
-  new RegExp(`--disable-warning[= ](${code}|QuorateWarning)\\b`).test([...process.execArgv, process.env.NODE_OPTIONS].join(" "));
+  new RegExp(`--disable-warning[= ](${code}|QuorateWarning)\\b`).test(
+    [...process.execArgv, process.env.NODE_OPTIONS].join(" "),
+  );
 
 /** @param {Code} code @param {string} text */
 function warn(code, text) {
   // A trial reports the warnings that its process emits.
-  if (process.env.QUORATE_TRIAL || isDisabled(code) || !log("warn", text, { code })) process.emitWarning(text, "QuorateWarning", code);
+  if (process.env.QUORATE_TRIAL || isDisabled(code) || !log("warn", text, { code }))
+    process.emitWarning(text, "QuorateWarning", code);
 }
 
 /**

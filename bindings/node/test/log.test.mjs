@@ -28,7 +28,11 @@ async function run(source, options) {
   return Object.assign(program, { code: await program.finished });
 }
 
-const objectsIn = (text) => text.trim().split("\n").map((line) => JSON.parse(line));
+const objectsIn = (text) =>
+  text
+    .trim()
+    .split("\n")
+    .map((line) => JSON.parse(line));
 const USE = `
   const node = await start();
   await say(node, "100 %d");
@@ -131,9 +135,14 @@ for (const [end, code] of [
   test(`pino gets the line that waits at ${end}`, async () => {
     // pino flushes its buffer at an exit, but not at a signal.
     const isSync = code === "SIGTERM";
-    const program = await run(`import pino from "pino"; setLogger(pino(pino.destination({ sync: ${isSync} }))); ${BLOCKED} ${end};`);
+    const program = await run(
+      `import pino from "pino"; setLogger(pino(pino.destination({ sync: ${isSync} }))); ${BLOCKED} ${end};`,
+    );
     assert.equal(program.code, code, program.stderr);
-    assert.ok(objectsIn(program.stdout).some((line) => line.quorate.line === "last words"), program.stdout);
+    assert.ok(
+      objectsIn(program.stdout).some((line) => line.quorate.line === "last words"),
+      program.stdout,
+    );
   });
 }
 

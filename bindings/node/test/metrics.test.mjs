@@ -24,7 +24,11 @@ test("rooms and players are counted by type, also under a key prefix", async (t)
   const [presence, driver] = start(t, { keyPrefix: "game:" });
   const counts = async () => (await presence.ports.metrics()).match(/^quorate_(rooms|players)\b.*/gm);
   assert.equal(await counts(), null);
-  for (const [roomId, name, clients] of [["a", "duel", 2], ["b", "duel", 1], ["c", 'the "lobby"', 40]])
+  for (const [roomId, name, clients] of [
+    ["a", "duel", 2],
+    ["b", "duel", 1],
+    ["c", 'the "lobby"', 40],
+  ])
     await driver.persist({ roomId, name, clients, maxClients: 50, processId: "p" }, true);
   assert.deepEqual(await counts(), [
     'quorate_rooms{type="duel"} 2',

@@ -47,15 +47,19 @@ test("at a leave, the job can still save, and the process ends", async (t) => {
   assert.equal(next.saved, `ended by ${owner.pid}`);
 });
 
-test("a process that has lost its claim aborts the job, and competes again", { skip: process.platform === "win32" }, async (t) => {
-  const [owner, others] = await competing(t);
-  owner.kill("SIGSTOP");
-  await runnerAmong(others);
-  owner.kill("SIGCONT");
-  await until("the job has ended", async () => (await owner.call("runs"))[0].error === "LOST", 30_000);
-  await Promise.all(others.map((member) => member.call("withdraw")));
-  await runnerAmong([owner]);
-});
+test(
+  "a process that has lost its claim aborts the job, and competes again",
+  { skip: process.platform === "win32" },
+  async (t) => {
+    const [owner, others] = await competing(t);
+    owner.kill("SIGSTOP");
+    await runnerAmong(others);
+    owner.kill("SIGCONT");
+    await until("the job has ended", async () => (await owner.call("runs"))[0].error === "LOST", 30_000);
+    await Promise.all(others.map((member) => member.call("withdraw")));
+    await runnerAmong([owner]);
+  },
+);
 
 test("a job that throws gives a warning, and like one that returns it starts again", async (t) => {
   const node = await alone(t);
@@ -93,7 +97,9 @@ test("a job that ignores its signal does not prevent a leave", async (t) => {
 });
 
 test("in a trial or a rehearsal, the job does not run", async (t) => {
-  const members = [{ QUORATE_TRIAL: "1" }, {}].map((env) => new Member({ alone: true }, { QUORATE_COPY: undefined, ...env }));
+  const members = [{ QUORATE_TRIAL: "1" }, {}].map(
+    (env) => new Member({ alone: true }, { QUORATE_COPY: undefined, ...env }),
+  );
   t.after(() => Promise.all(members.map((member) => member.kill())));
   const [trial, real] = members;
   await trial.call("compete", "job");
