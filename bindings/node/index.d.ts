@@ -325,8 +325,8 @@ export interface ClusterPresence extends Leaderboard {}
  *
  * ## Differences from `RedisPresence`
  *
- * `docs/embed/colyseus.md` lists what differs when a process fails, and in the results of single calls. These are the
- * finer points:
+ * `docs/embed/colyseus.md` lists what differs when a process fails, and leads to the results of single calls. These are
+ * the finer points:
  *
  * - **Callbacks** of `subscribe` run on a later tick, even for a message from the same process.
  * - **Order.** A published message waits up to a second for your earlier writes, including those that you did not

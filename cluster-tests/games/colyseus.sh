@@ -111,7 +111,7 @@ for word in "${words[@]}"; do
     oldest) for line in 0.18.0+0.17.13 0.17.28+0.17.8 0.16.0+0.16.0 0.15.0+0.15.0; do run "$line" 300 presence.mjs "$place"; done ;;
     tools) [[ $place == redis ]] || run 0.18 600 tools.mjs "$@" ;;
     compare)
-      manual=$root/docs/embed/colyseus.md
+      manual=$root/docs/reference/colyseus-results.md
       for line in "${lines[@]}"; do
         [[ $place == redis ]] || run "$line" 1800 compare.mjs "$manual" "$@"
       done

@@ -51,7 +51,7 @@ export interface Sortable {
 
 /**
  * A matchmaking driver for Colyseus 0.15 to 0.18 that keeps the room listings in the cluster. It has the methods of
- * `RedisDriver`, with the same results, and `docs/embed/colyseus.md` lists the exceptions. Everything below also
+ * `RedisDriver`, with the same results, and `docs/reference/colyseus-results.md` has the exceptions. All below also
  * applies to quorate's `defineServer`, which creates a driver for you.
  *
  * Listings are bound state, so they are removed when their process ends. Searches are filtered in memory, by a node

@@ -51,8 +51,7 @@ pub(super) fn render(status: &Status) -> String {
     gauge(&mut out, "quorate_waiting", help, status.waiting);
     let help = "The epoch of the cluster; it grows with each recovery from a lost majority.";
     gauge(&mut out, "quorate_cluster_epoch", help, cluster.epoch);
-    let help =
-        "Network problems that /status lists on this node: silent seeds, blocked links, splits.";
+    let help = "Warnings and critical notices in this node's verdict, which /status describes.";
     gauge(&mut out, "quorate_problems", help, count(status.problems.len()));
     requests(&mut out, &status.requests);
     let MessagesStatus { published, unreliable, delivered } = status.messages;
