@@ -270,7 +270,10 @@ async fn end_session(shared: &Voters) {
         }
         sleep(timeouts::FAST_POLL_INTERVAL).await;
     }
-    tracing::warn!("the leader did not confirm the leave; the session will expire");
+    // When the whole fleet stops, the leader may be gone first, and no node is left to see the session.
+    if shared.replica.state.is_light() || shared.has_successor() {
+        tracing::warn!("the leader did not confirm the leave; the session will expire");
+    }
 }
 
 /// Announces the leave to all Raft members, so that none transfers leadership to this node.
