@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 
 use super::recover::RecoverFn;
 use super::{Config, Error, Server, StatusSource, metrics};
+use crate::node::game_rooms::census::{Census, Count};
 use crate::node::status::{
     ClusterStatus, Counts, FollowStatus, MemberStatus, MessagesStatus, NodeStatus,
     PeerStreamStatus, RaftStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
@@ -250,7 +251,7 @@ async fn metrics_are_prometheus_text_with_escaped_labels() {
 fn all_metrics() -> String {
     let mut store = StoreStatus::default();
     store.copy_age_ms = Some(1);
-    let census = Census::from_iter([("duel".to_owned(), census::Count::default())]);
+    let census = Census::from_iter([("duel".to_owned(), Count::default())]);
     let status = Status { store: Some(store), ..status(State::Ready, None) };
     metrics::render(&status) + &metrics::rooms(&census)
 }
