@@ -405,3 +405,15 @@ async fn a_light_node_at_the_address_of_a_dead_member_is_left_alone() {
     one.membership.set_light(OrdSet::new());
     assert!(traffic_of(&network, 3).await > 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_fact_never_makes_chitchat_reset_a_new_node() {
+    let network = Network::default();
+    let one = start(&network, 1).await;
+    one.membership.put("drains", "1").await;
+    one.membership.remove("drains").await;
+    tokio::time::sleep(Config::default().dead_grace * 2).await;
+    let engine = one.membership.engine().unwrap();
+    // A node that knows less than this version is reset, with a warning.
+    assert_eq!(engine.0.chitchat().lock().await.self_node_state().last_gc_version(), 0);
+}

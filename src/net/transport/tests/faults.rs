@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 
 use tokio::time::Instant;
 
+use super::super::notice::Kind;
 use super::*;
 
 struct EchoPair {
@@ -83,9 +84,10 @@ async fn a_restart_at_the_same_address_is_noticed_with_the_next_packet() {
     assert!(elapsed < Duration::from_millis(50), "{elapsed:?}");
     // Dialling the old node's id is refused.
     let error = within_timeout(ping(&pair.one, &PEER_TWO)).await.unwrap_err();
-    assert!(matches!(error, Error::Refused { .. }), "{error:?}");
-    assert!(!pair.one.0.0.warnings.has_warned(address(2), super::super::notice::Kind::Dial));
-    assert!(!two.0.0.warnings.has_warned(address(1), super::super::notice::Kind::Hello));
+    let Error::Refused { reason, .. } = error else { panic!("{error:?}") };
+    assert!(reason.starts_with(&format!("node {} was expected", id(2))), "{reason}");
+    assert!(!pair.one.0.0.warnings.has_warned(address(2), Kind::Dial));
+    assert!(!two.0.0.warnings.has_warned(address(1), Kind::Hello));
     let new = Peer { id: Some(id(22)), address: address(2) };
     assert_eq!(within_timeout(ping(&pair.one, &new)).await.unwrap().id, id(22));
 }

@@ -91,13 +91,6 @@ async fn another_setting_is_refused_by_both_with_both_values() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_node_at_the_address_is_refused_by_both() {
-    let dialled = Peer { id: Some(id(77)), address: address(2) };
-    let reason = refusal(NodeSpec::default(), NodeSpec::default(), dialled, Kind::Hello).await;
-    assert!(reason.contains(&id(77).to_string()), "{reason}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn dial_for_previous_node_does_not_block_new_node_at_same_address() {
     let network = MemoryNetwork::new(1);
     let (one, _incoming) = NodeSpec::default().start(&network, 1).await;
