@@ -119,7 +119,7 @@ pub(crate) fn decide(view: &View) -> Verdict {
     }
     let serving = view.serving();
     if serving.is_none() && !view.late.is_empty() && !view.is_forced {
-        return Verdict::Wait(Wait::Machines { missing: view.late.clone(), is_running: false });
+        return Verdict::Wait(Wait::Machines(view.late.clone()));
     }
     let mut records: Vec<_> = view.records().filter(|it| view.may_enter(&it.history)).collect();
     // Try the lineages in rank order, skipping those without a surviving copy.
@@ -278,12 +278,10 @@ fn decide_for_lineage(
         missing
             .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
     }
-    let may_be_serving = is_running || missing.keys().any(|node| view.holds_its_lock(*node));
     let wait = if let Some(removal) = &removal {
         removal.clone().err()
     } else if !missing.is_empty() {
-        let missing = missing.into_values().collect();
-        Some(Wait::Machines { missing, is_running: may_be_serving })
+        Some(Wait::Machines(missing.into_values().collect()))
     } else if is_in_doubt && view.local.report.keeps_journals && !view.silent_seeds.is_empty() {
         Some(Wait::Seeds(view.silent_seeds.clone()))
     } else {

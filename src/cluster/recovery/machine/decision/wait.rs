@@ -16,8 +16,8 @@ const RECOVER_HINT: &str = "If they are gone for good, run `quorate recover`";
 pub(crate) enum Wait {
     /// Enough voters run to elect a leader.
     Election,
-    /// These nodes may have a newer copy. `is_running` is set if some members are still alive.
-    Machines { missing: Vec<Placement>, is_running: bool },
+    /// These nodes may have a newer copy.
+    Machines(Vec<Placement>),
     /// The location of the newest copy is unknown, and these seeds are silent.
     Seeds(Vec<SocketAddr>),
     /// Another node has the newest copy.
@@ -50,11 +50,9 @@ fn list(names: impl Iterator<Item = String>) -> String {
 
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (names, is_running) = match self {
-            Self::Machines { missing, is_running } => {
-                (list(missing.iter().map(machine)), *is_running)
-            }
-            Self::Seeds(seeds) => (list(seeds.iter().map(ToString::to_string)), false),
+        let names = match self {
+            Self::Machines(missing) => list(missing.iter().map(machine)),
+            Self::Seeds(seeds) => list(seeds.iter().map(ToString::to_string)),
             Self::Store(text) => return f.write_str(text),
             Self::Acquire => {
                 return f.write_str("this node is loading the state and taking the store's lease");
@@ -77,13 +75,9 @@ impl fmt::Display for Wait {
                 );
             }
         };
-        let end = match is_running {
-            true => "; with lost_majority=continue, survivors with a copy go on by themselves",
-            false => "",
-        };
         write!(
             f,
-            "waiting for {names}, which may have a newer state: start the processes there, or mend the network. {RECOVER_HINT}{end}"
+            "waiting for {names}, which may have a newer state: start the processes there, or mend the network. {RECOVER_HINT}"
         )
     }
 }

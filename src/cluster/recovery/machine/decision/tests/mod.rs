@@ -118,7 +118,7 @@ fn only_an_operator_ends_the_wait_for_a_holder() {
     stopped.is_forced = true;
     assert_eq!(resume_plan(&stopped), (10, true));
     let mut running = view(&[survivor(1, 10, &[1, 2, 3])]);
-    assert_waits(&running, "lost_majority=continue");
+    assert_waits(&running, "quorate recover");
     running.is_forced = true;
     assert_eq!(resume_plan(&running), (10, true));
     running.local.report.is_pinned = true;
