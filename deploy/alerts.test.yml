@@ -13,18 +13,13 @@ tests:
       - { series: 'quorate_state_max_bytes{instance="cache"}', values: "100x8" }
       - { series: 'quorate_state_evictable{instance="cache"}', values: "1x8" }
     alert_rule_test:
-      - eval_time: 90s
-        alertname: QuorateStateLarge
-        exp_alerts:
-          - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "the state on a has 80 % of its limit: the log names the largest keys" }
       - { eval_time: 90s, alertname: QuorateStateFull, exp_alerts: [] }
       - { eval_time: 30s, alertname: QuorateWritesRefused, exp_alerts: [] }
       - eval_time: 90s
         alertname: QuorateWritesRefused
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
-            exp_annotations: { summary: "a knows no leader: writes are refused" }
+            exp_annotations: { summary: "a knows no leader: reads and writes are refused" }
       - eval_time: 90s
         alertname: QuorateMessagesLost
         exp_alerts:
@@ -34,20 +29,10 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'quorate_problems{instance="a"}', values: "0 2x8" }
-      - { series: 'quorate_problems{instance="b"}', values: "0 0 0 0 0 1 1 1 0 0" }
+      - { series: 'quorate_problems{instance="b"}', values: "0 0 0 0 0 0 1 1 0 0" }
     alert_rule_test:
       - eval_time: 7m
         alertname: QuorateProblems
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "a has a silent seed, a blocked link or a split: `quorate status` names it" }
-  - interval: 1m
-    input_series:
-      - { series: 'quorate_store_copy_age_seconds{instance="a"}', values: "1+60x3" }
-      - { series: 'quorate_store_copy_age_seconds{instance="b"}', values: "1 1 1 600" }
-    alert_rule_test:
-      - eval_time: 3m
-        alertname: QuorateStoreBehind
-        exp_alerts:
-          - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "a reports an old copy in the store: a crash of all machines would lose the later writes" }
+            exp_annotations: { summary: "a reports a problem: `quorate status` says what it is, and what to do" }

@@ -2,6 +2,8 @@
 #   promtool check rules deploy/alerts.yml && promtool test rules deploy/alerts.test.yml
 # In prometheus.yml: rule_files: [alerts.yml], and scrape port 7380 of every node.
 # A node with a password needs `basic_auth`; see docs/reference/metrics.md.
+# QuorateProblems fires for every warning of the node's own verdict, such as a missing machine, a crash or a nearly full
+# state. The critical alerts page for its worst cases. The others watch rates, which the node does not judge.
 groups:
   - name: quorate
     rules:
@@ -10,27 +12,20 @@ groups:
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} knows no leader: writes are refused"
+          summary: "{{ $labels.instance }} knows no leader: reads and writes are refused"
       - alert: QuorateNotReady
         expr: quorate_ready == 0
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has not been able to serve for a minute"
-      # Nodes before 0.4.0 have only the second metric.
-      - alert: QuorateNodeGone
-        expr: (quorate_replicas_alive or quorate_members_alive) < quorate_voters
-        for: 1m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.instance }} sees fewer living replicas than voters: one more death may stop writes"
-      # A machine that has left may stay in DNS for some minutes.
+      # The wait lets a restart or a deploy pass.
       - alert: QuorateProblems
         expr: quorate_problems > 0
-        for: 5m
+        for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has a silent seed, a blocked link or a split: `quorate status` names it"
+          summary: "{{ $labels.instance }} reports a problem: `quorate status` says what it is, and what to do"
       - alert: QuorateRequestsFail
         expr: rate(quorate_requests_failed_total[5m]) > 0.01 * rate(quorate_request_duration_seconds_count[5m])
         for: 2m
@@ -43,12 +38,6 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "1 % of the requests to {{ $labels.instance }} take more than 250 ms"
-      - alert: QuorateStateLarge
-        expr: quorate_state_bytes >= 0.8 * quorate_state_max_bytes unless quorate_state_evictable == 1
-        for: 1m
-        labels: { severity: warning }
-        annotations:
-          summary: "the state on {{ $labels.instance }} has 80 % of its limit: the log names the largest keys"
       - alert: QuorateStateFull
         expr: quorate_state_bytes >= 0.98 * quorate_state_max_bytes unless quorate_state_evictable == 1
         labels: { severity: critical }
@@ -80,9 +69,3 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires within a week"
-      - alert: QuorateStoreBehind
-        expr: quorate_store_copy_age_seconds > 30
-        for: 1m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.instance }} reports an old copy in the store: a crash of all machines would lose the later writes"

@@ -1,4 +1,4 @@
-//! `quorate status`: prints a node's view of itself and its cluster, as a table or as JSON.
+//! `quorate status`: prints a node's verdict and its view of the cluster, as a table or as JSON.
 //!
 //! Depends only on the node's JSON, so it works across versions: a missing field shows as `-`. The
 //! response is bounded in time and size, and terminal control characters are replaced.
@@ -23,7 +23,7 @@ const LIGHT_ROWS_MAX: usize = 20;
 const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
 pub(super) fn status(arguments: &Status) -> Result<String, Failure> {
-    let response = connect(arguments)?.json(Request::Status)?;
+    let (response, _) = ask(connect(arguments)?, arguments)?;
     Ok(if arguments.json {
         format!("{response:#}\n")
     } else {
@@ -37,7 +37,7 @@ pub(super) fn watch(arguments: &Status) -> Result<(), Failure> {
     let mut cached = None;
     loop {
         let connection = cached.take().map_or_else(|| connect(arguments), Ok);
-        let text = match connection.and_then(|it| Ok((it.json(Request::Status)?, it))) {
+        let text = match connection.and_then(|it| ask(it, arguments)) {
             Ok((status, connection)) => {
                 cached = Some(connection);
                 format_table(&status, arguments.all)
@@ -55,6 +55,62 @@ fn connect(arguments: &Status) -> Result<Connection, Failure> {
     Connection::open(&arguments.choice, NodePreference::Any, &Environment::read())
 }
 
+/// Returns a status, and the connection that gave it. A light node knows only its own troubles, so
+/// its gateway is asked instead, unless the user has chosen the node.
+fn ask(connection: Connection, arguments: &Status) -> Result<(Value, Connection), Failure> {
+    let status = connection.json(Request::Status)?;
+    let is_free = matches!(connection, Connection::Fleet(_)) && arguments.choice.node.is_none();
+    if let Some(gateway) = status["node"]["gateway"].as_str().filter(|_| is_free)
+        && let Ok(other) = Connection::open(
+            &arguments.choice,
+            NodePreference::Named(gateway),
+            &Environment::read(),
+        )
+        && let Ok(status) = other.json(Request::Status)
+    {
+        return Ok((status, other));
+    }
+    Ok((status, connection))
+}
+
+/// Returns the severity and the text of each notice in a status. A node of an earlier release has
+/// only problems.
+pub(super) fn notices(response: &Value) -> Vec<(&str, String)> {
+    let Some(notices) = response["health"]["notices"].as_array() else {
+        let problems = response["problems"].as_array().into_iter().flatten();
+        return problems.map(|it| ("warning", format_value(Some(it)))).collect();
+    };
+    let notices = notices.iter().map(|notice| {
+        let [title, cause, remedy] =
+            ["title", "cause", "remedy"].map(|key| format_value(notice.get(key)));
+        let text = format!("{title}. {cause} {remedy}").trim_end().to_owned();
+        (notice["severity"].as_str().unwrap_or_default(), text)
+    });
+    notices.collect()
+}
+
+/// Names the member with this id as its row does.
+fn format_member(response: &Value, id: &Value) -> String {
+    let member = response["members"].as_array().into_iter().flatten().find(|it| it["id"] == *id);
+    let Some(member) = member else { return format_value(Some(id)) };
+    let [name, host, pid] = ["process", "host", "pid"].map(|key| format_cell(member, key));
+    let host = (host != name && host != "-").then(|| format!(" on {host}"));
+    let pid = (pid != "-").then(|| format!(" (pid {pid})"));
+    format!("{name}{}{}", host.unwrap_or_default(), pid.unwrap_or_default())
+}
+
+fn format_cell(member: &Value, key: &str) -> String {
+    let value = member.get(key).filter(|value| *value != "");
+    match key {
+        "role" if is_light(member) => "light".to_owned(),
+        "process" => format_value(value.or_else(|| member.get("name"))),
+        "state" if value.is_none() => {
+            if member["alive"] == true { "alive" } else { "down" }.to_owned()
+        }
+        _ => format_value(value),
+    }
+}
+
 fn format_table(response: &Value, lists_all: bool) -> String {
     let field = |pointer: &str| format_value(response.pointer(pointer));
     let source = if is_light(&response["node"]) {
@@ -66,17 +122,22 @@ fn format_table(response: &Value, lists_all: bool) -> String {
     };
     // A light node knows only its own bound state.
     let scope = if is_light(&response["node"]) { " of this node" } else { "" };
+    let member = |id: &Value| format_member(response, id);
+    let is_halted = response["node"]["state"] == "halted";
+    let leader = member(if is_halted { &Value::Null } else { &response["raft"]["leader"] });
+    let voters = Vec::from_iter(response["voters"].as_array().into_iter().flatten().map(member));
     let mut text = String::new();
+    for (severity, notice) in notices(response) {
+        let label = if matches!(severity, "ok" | "note") { severity } else { "problem" };
+        text.push_str(&format!("{label:<9} {notice}\n"));
+    }
     for (label, value) in [
-        (
-            "node",
-            format!("{} ({}), {}", field("/node/id"), field("/node/name"), field("/node/state")),
-        ),
+        ("node", format!("{}, {}", member(&response["node"]["id"]), field("/node/state"))),
         ("cluster", format!("{}, epoch {}", field("/cluster/id"), field("/cluster/epoch"))),
-        ("leader", format!("{}, term {}", field("/raft/leader"), field("/raft/term"))),
+        ("leader", format!("{leader}, term {}", field("/raft/term"))),
         ("applied", format!("{}, lag {}", field("/raft/applied"), field("/raft/lag"))),
         source,
-        ("voters", format_list(response.pointer("/voters"))),
+        ("voters", if voters.is_empty() { "-".to_owned() } else { voters.join(", ") }),
         (
             "sessions",
             format!("{}, with {} bound entries{scope}", field("/sessions"), field("/bound")),
@@ -92,11 +153,11 @@ fn format_table(response: &Value, lists_all: bool) -> String {
             "replicas  {replicas}\nlight     {light}, of which this node serves {served}\n"
         ));
     }
-    if let Some(reason) = response.pointer("/node/reason").filter(|reason| !reason.is_null()) {
+    if let Some(reason) = response["node"]
+        .get("reason")
+        .filter(|it| it.is_string() && response.get("health").is_none())
+    {
         text.push_str(&format!("reason    {}\n", format_value(Some(reason))));
-    }
-    for problem in response.pointer("/problems").and_then(Value::as_array).into_iter().flatten() {
-        text.push_str(&format!("problem   {}\n", format_value(Some(problem))));
     }
     for room in response.pointer("/set_aside").and_then(Value::as_array).into_iter().flatten() {
         let [id, reason] = ["id", "reason"].map(|key| format_value(room.get(key)));
@@ -109,18 +170,20 @@ fn format_table(response: &Value, lists_all: bool) -> String {
     format!("{text}\n{}", format_members(response, lists_all))
 }
 
-/// Lists the replicas, then the light nodes. Of many light nodes, only dead ones get a row.
+/// Lists the replicas, then the light nodes. Of many light nodes, only those in trouble get a row.
 fn format_members(response: &Value, lists_all: bool) -> String {
     let (light, replicas): (Vec<_>, Vec<_>) =
         response["members"].as_array().into_iter().flatten().partition(|member| is_light(member));
     let lists_all = lists_all || light.len() <= LIGHT_ROWS_MAX;
-    let listed = light.iter().filter(|member| lists_all || member["alive"] == false);
-    let mut rows = vec![["ID", "NAME", "ADDRESS", "ROLE", "ALIVE", "BOUND"].map(str::to_owned)];
+    let is_troubled =
+        |it: &Value| !matches!(format_cell(it, "state").as_str(), "running" | "alive");
+    let listed = light.iter().filter(|member| lists_all || is_troubled(member));
+    let keys = ["process", "host", "pid", "state", "role", "address", "id", "bound"];
+    let mut rows = vec![keys.map(str::to_uppercase)];
     for member in replicas.iter().chain(listed) {
-        rows.push(["id", "name", "address", "role", "alive", "bound"].map(|key| match key {
-            "role" if is_light(member) => "light".to_owned(),
+        rows.push(keys.map(|key| match key {
             "bound" if is_light(&response["node"]) => "-".to_owned(),
-            _ => format_value(member.get(key)),
+            _ => format_cell(member, key),
         }));
     }
     let table = format_columns(&rows);
@@ -159,15 +222,6 @@ fn format_columns<const N: usize>(rows: &[[String; N]]) -> String {
     rows.iter().map(line).collect()
 }
 
-fn format_list(value: Option<&Value>) -> String {
-    match value.and_then(Value::as_array) {
-        Some(items) if !items.is_empty() => {
-            items.iter().map(|item| format_value(Some(item))).collect::<Vec<_>>().join(", ")
-        }
-        _ => "-".to_owned(),
-    }
-}
-
 /// Formats a value on one line, replacing terminal control characters with `?`.
 fn format_value(value: Option<&Value>) -> String {
     let text = match value {
@@ -200,24 +254,28 @@ mod tests {
             "sessions": 2,
             "bound": 3,
             "manager": {"decision": "nothing: 3 of 3 voters answer", "at_ms": 1},
+            "health": {"notices": [{"severity": "warning", "title": "c died", "cause": "It crashed.", "remedy": ""}]},
             "members": [
-                {"id": "00000000000a1", "name": "one", "address": "127.0.0.1:1", "alive": true, "role": "leader", "bound": 2},
-                {"id": "00000000000b2", "name": "t\u{1b}[2Jo", "address": "127.0.0.1:22222", "alive": false},
+                {"id": "00000000000a1", "process": "one", "host": "a", "pid": 41, "address": "127.0.0.1:1", "state": "running", "role": "leader", "bound": 2},
+                {"id": "00000000000b2", "name": "t\u{1b}[2Jo", "address": "127.0.0.1:22222", "state": "left"},
+                {"id": "00000000000c3", "process": "c", "host": "c", "pid": 7, "address": "127.0.0.1:3", "state": "died"},
             ],
         });
         let expected = "\
-node      00000000000a1 (one), ready
+problem   c died. It crashed.
+node      one on a (pid 41), ready
 cluster   game, epoch 1
-leader    00000000000a1, term 3
+leader    one on a (pid 41), term 3
 applied   12, lag 0
 follows   -, - entries behind it; relays the log to - nodes
-voters    00000000000a1, 00000000000b2
+voters    one on a (pid 41), t?[2Jo
 sessions  2, with 3 bound entries
 votes     no change: 3 of 3 voters answer
 
-ID             NAME    ADDRESS          ROLE    ALIVE  BOUND
-00000000000a1  one     127.0.0.1:1      leader  yes    2
-00000000000b2  t?[2Jo  127.0.0.1:22222  -       no     -
+PROCESS  HOST  PID  STATE    ROLE    ADDRESS          ID             BOUND
+one      a     41   running  leader  127.0.0.1:1      00000000000a1  2
+t?[2Jo   -     -    left     -       127.0.0.1:22222  00000000000b2  -
+c        c     7    died     -       127.0.0.1:3      00000000000c3  -
 ";
         assert_eq!(format_table(&answer, false), expected);
     }
@@ -236,7 +294,9 @@ ID             NAME    ADDRESS          ROLE    ALIVE  BOUND
         });
         let table = format_table(&answer, false);
         let words = Vec::from_iter(table.split_whitespace()).join(" ");
-        for part in ["gateway n3;", "light 995", "n777 - - light no", "h00 - 5", "80 more 800"] {
+        for part in
+            ["gateway n3;", "light 995", "h77 - down light - n777", "h00 - 5", "80 more 800"]
+        {
             assert!(words.contains(part), "{part}: {table}");
         }
         assert!(table.lines().count() < 50, "{table}");

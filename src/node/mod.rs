@@ -19,6 +19,7 @@
 // | `game_rooms` | searches for game rooms, the lock of a join, and counts of clients that stay out of the log |
 // | `redis_clients` | users, the addresses of the ports, notifications, eviction, RDB files, and scripts that publish |
 // | `monitoring` | building the status, measurements, and the operator's requests |
+// | `health` | the verdict on the cluster, and the state of each process, for the page, the commands and the alerts |
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
 // | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that goes out of service |
@@ -50,6 +51,7 @@ mod fleet;
 pub(crate) mod follow;
 pub(crate) mod game_rooms;
 mod handles;
+mod health;
 mod hosting;
 pub(crate) mod lifetime;
 pub(crate) mod listings;
@@ -93,6 +95,7 @@ pub(crate) use self::fleet::{Hosting, Machine};
 use self::game_rooms::deferred::DeferredCounts;
 use self::game_rooms::rooms::RoomIndex;
 use self::handles::Handles;
+use self::health::HealthWatch;
 pub use self::hosting::Health;
 #[doc(hidden)]
 pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period, hold_start};
@@ -185,6 +188,7 @@ struct Inner {
     events: Arc<EventBus>,
     recorder: Arc<Recorder>,
     overview: Arc<Overview>,
+    health: HealthWatch,
     readiness: Arc<Readiness>,
 
     // Starting and stopping.

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use quorate_base::ids::{Label, NodeId};
 #[doc(inline)]
 pub use quorate_cluster::StoreStatus;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 #[doc(inline)]
 pub use crate::node::monitoring::meter::CLASSES;
@@ -50,7 +50,10 @@ pub struct Status {
     pub messages: MessagesStatus,
     /// Key counts over all databases, by `TYPE` name.
     pub keys: BTreeMap<&'static str, u64>,
-    /// Human-readable network problems, such as unresponsive seeds, blocked links or a split.
+    /// The verdict on the cluster.
+    pub health: HealthStatus,
+    /// The warnings and critical notices of `health` as plain texts, without those that other nodes
+    /// report about themselves.
     pub problems: Vec<String>,
     /// The estimated size of the state in bytes, computed identically on all nodes.
     pub state_bytes: u64,
@@ -65,6 +68,82 @@ pub struct Status {
     /// The fleet's store, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreStatus>,
+}
+
+/// A node's verdict on its cluster, which the status page and the operator's commands show.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct HealthStatus {
+    /// The severity of the first notice.
+    pub severity: Severity,
+    /// What an operator should know, the worst first. A healthy cluster has one notice, which says
+    /// so.
+    pub notices: Vec<Notice>,
+}
+
+/// How urgent a [`Notice`] is, from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Severity {
+    /// There is nothing to report.
+    #[default]
+    Ok,
+    /// It is worth knowing, but may be intended or brief. It does not count as a problem.
+    Note,
+    /// The cluster serves, but needs attention.
+    Warning,
+    /// Calls fail, or data is at risk.
+    Critical,
+}
+
+/// One finding of a [`HealthStatus`]. The wording can change between releases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Notice {
+    /// How urgent it is.
+    pub severity: Severity,
+    /// What it is about: `service`, `margin`, `process`, `state`, `node` or `summary`.
+    pub subject: &'static str,
+    /// A headline.
+    pub title: String,
+    /// What is known about it, in sentences.
+    pub cause: String,
+    /// What to do with this cluster's settings. It may be empty.
+    pub remedy: String,
+}
+
+/// What has become of a member's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum ProcessState {
+    /// It has not caught up with the cluster yet.
+    Starting,
+    /// It is a member, and answers.
+    Running,
+    /// Its node runs, but the program's event loop is blocked.
+    Stalled,
+    /// It is shutting down cleanly.
+    Leaving,
+    /// It has shut down cleanly.
+    Left,
+    /// It does not answer, and has not been removed yet.
+    Silent,
+    /// It has crashed or was killed, as its lock file proves.
+    Died,
+    /// It stopped answering, and was removed.
+    Gone,
+}
+
+impl ProcessState {
+    pub(crate) const fn is_up(self) -> bool {
+        matches!(self, Self::Starting | Self::Running | Self::Stalled | Self::Leaving)
+    }
+
+    pub(crate) const fn has_crashed(self) -> bool {
+        matches!(self, Self::Died | Self::Gone)
+    }
 }
 
 /// The numbers of members, as seen by this node.
@@ -342,7 +421,13 @@ pub struct MemberStatus {
     pub version: String,
     /// Whether the member is believed to be alive.
     pub alive: bool,
-    /// The member's role, or `None` if it is known only from gossip.
+    /// What has become of the member's process.
+    pub state: ProcessState,
+    /// The configured name, or else the process's name in PM2, its pod or its host.
+    pub process: String,
+    /// The id of the process on its host. Only its gateway knows that of a light node.
+    pub pid: Option<u32>,
+    /// The member's role, or `None` if it is known only from gossip. Nobody leads during a halt.
     pub role: Option<Role>,
     /// The member's open session, if any.
     pub session: Option<String>,

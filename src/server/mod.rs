@@ -20,7 +20,7 @@
 //! | `quorate follow --promote` | `src/server/migration/stages.rs`; a replica's keys: `src/data/keyspace/bridge.rs` |
 //! | the order of commands on different connections | `src/server/resp/ticket_queue.rs`, `src/server/resp/pending_writes.rs` |
 //! | the node that a Redis client is sent to | `src/server/resp/discovery.rs`, `src/node/redis_clients/redis_endpoints.rs` |
-//! | what the status page says about trouble | `src/server/http/page/advice.js`; the status of a process: `src/server/http/page/processes.js` |
+//! | what the status page says about trouble | `src/node/health/notices.rs`; the status of a process: `src/node/health/processes.rs` |
 
 pub mod http;
 pub mod migration;

@@ -49,6 +49,7 @@ pub(super) use self::facts::{deployment_fact, fnv1a, initial_facts, is_in_memory
 pub(crate) use self::former_state::FormerState;
 use self::join_order::JoinOrder;
 use self::pause_detector::PauseDetector;
+pub(super) use self::problems::ListedSeed;
 use self::problems::Problems;
 pub(super) use self::readiness_gate::{admit, await_vote};
 use self::seeds::Contacts;

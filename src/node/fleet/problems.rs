@@ -1,6 +1,6 @@
-//! Detects problems that an operator must fix, and explains each with its likely cause in the log
-//! and the status: addresses that do not answer, blocked links, a split brain, or too little CPU
-//! time.
+//! Detects the problems that only this node can see, and explains each with its likely cause:
+//! addresses that do not answer, blocked links, a split brain, or too little CPU time. They go into
+//! the log, and into the verdict of `health`.
 //!
 //! Logging is rate-limited. Invariant: a persistent problem is reported with its address within 15
 //! s.
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::bootstrap::has_seed;
 use super::seeds::{Contact, DialOutcome, Origin, SeedTable};
-use super::{Fleet, capacity};
+use super::{Fleet, capacity, dns};
 
 /// How long a failure must persist before it is reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
@@ -39,7 +39,55 @@ pub(super) struct Problems {
     pub(super) bootstrap: Mutex<Option<String>>,
 }
 
+/// An address that the seeds list now, and how it answers.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) struct ListedSeed {
+    pub(in crate::node) address: SocketAddr,
+    /// Whether the DNS name of a service lists it, so that it comes and goes with its machine.
+    pub(in crate::node) is_automatic: bool,
+    /// Whether this node itself, or a light node that serves, is there.
+    pub(in crate::node) is_served: bool,
+    /// The replica that answers there.
+    pub(in crate::node) node: Option<NodeId>,
+    pub(in crate::node) has_answered: bool,
+    /// For how long it has answered in the same way.
+    pub(in crate::node) unchanged_for: Duration,
+}
+
 impl Fleet {
+    /// Returns the listed addresses of this node's IP version, except those of another fleet.
+    pub(in crate::node) fn listed_seeds(&self) -> Vec<ListedSeed> {
+        let hosting = self.hosting();
+        let has_one_name = hosting.finds_hosts || self.config.node.seeds.len() == 1;
+        let listed = |(address, contact): (&SocketAddr, &Contact)| {
+            let Origin::Seed(seed) = &contact.origin else { return None };
+            let is_foreign = matches!(contact.outcome, DialOutcome::OtherStore(_))
+                || address.is_ipv4() != self.address().is_ipv4();
+            (!is_foreign).then(|| ListedSeed {
+                address: *address,
+                is_automatic: has_one_name && dns::is_name(seed),
+                is_served: matches!(contact.outcome, DialOutcome::ThisNode | DialOutcome::Light),
+                node: if let DialOutcome::Node(id) = contact.outcome { Some(id) } else { None },
+                has_answered: contact.has_answered,
+                unchanged_for: contact.since.elapsed(),
+            })
+        };
+        let table = self.contacts.lock();
+        table
+            .contacts
+            .iter()
+            .filter(|_| !hosting.names_no_other_machine)
+            .filter_map(listed)
+            .collect()
+    }
+
+    /// Returns those of [`Self::problems`] that describe a split.
+    pub(in crate::node) fn splits(&self) -> Vec<String> {
+        let active = self.problems.active.lock();
+        let splits = active.iter().filter(|(subject, _)| subject.starts_with(SPLIT_PREFIX));
+        splits.map(|(_, (text, _))| text.clone()).collect()
+    }
+
     pub(in crate::node) fn problems(&self) -> Vec<String> {
         let Problems { active, last_incident, .. } = &self.problems;
         let mut all: Vec<_> = active.lock().values().map(|(text, _)| text.clone()).collect();

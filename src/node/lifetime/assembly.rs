@@ -50,6 +50,7 @@ use crate::node::fleet::{
 use crate::node::game_rooms::deferred::DeferredCounts;
 use crate::node::game_rooms::rooms::RoomIndex;
 use crate::node::handles::Handles;
+use crate::node::health::HealthWatch;
 use crate::node::hosting::{GameServer, Readiness, Start, StartStage};
 use crate::node::monitoring::meter::LatencyHistogram;
 use crate::node::overview::{Overview, Recorder};
@@ -280,6 +281,7 @@ impl Inner {
             client_queries: Arc::new(ClientQueries::new(&handles, &streams, &ports)),
             latencies: LatencyHistogram::default(),
             overview: Arc::new(Overview::new(&handles, &recorder)),
+            health: HealthWatch::default(),
             fleet: Fleet::new(&handles, &start, fleet),
             drain: Arc::new(Drain::new(&handles)),
             shutdown: Shutdown::new(&handles, &game_server),

@@ -16,7 +16,7 @@ use crate::node::monitoring::operator;
 use crate::node::ownership::local_claims;
 use crate::node::peers::gossip::LinkReporter;
 use crate::node::redis_clients::ports;
-use crate::node::{Inner, Node, fleet, overview};
+use crate::node::{Inner, Node, fleet, health, overview};
 
 /// Starts the tasks that every node has.
 pub(in crate::node) fn start(node: &Node, incoming: Incoming, backup: Option<Backup>) {
@@ -35,6 +35,7 @@ pub(in crate::node) fn start(node: &Node, incoming: Incoming, backup: Option<Bac
     node.spawn("tunnels", Arc::clone(streams).run());
     node.spawn("followers", crate::node::follow::gateway::serve(node.clone()));
     node.spawn("overview", overview::serve(node.clone()));
+    node.spawn_until_end("health", health::run(node.clone()));
     node.spawn("memory", MemoryWatch::new(handles, recorder, rooms).run());
     node.spawn_until_end("users", Arc::clone(acl).keep_current());
     node.spawn("idle times", Arc::clone(idle_times).run());

@@ -15,6 +15,7 @@ use quorate_data::keyspace::Usage;
 use quorate_net::pubsub;
 
 use crate::node::Node;
+use crate::node::health::{self, Assessment};
 use crate::node::lifetime::life::Life;
 use crate::node::overview::{self, Happening, NodeAnswer, owners};
 use crate::node::peers::members;
@@ -100,11 +101,10 @@ impl Node {
     pub(crate) fn status_with(&self, with_members: bool) -> Status {
         let raft = self.consensus().status();
         let served = self.consensus().light_nodes().len();
-        let (members, counts, light) = self.members().with_table(&raft.members, |all| {
-            let members = if with_members { members::members(all, &raft) } else { Vec::new() };
-            (members, members::counts(all, served), members::light_nodes(all))
+        let (counts, light) = self.members().with_table(&raft.members, |all| {
+            (members::counts(all, served), members::light_nodes(all))
         });
-        let mut status = Status { members, ..self.status_without_members(&raft, counts) };
+        let mut status = self.status_from(&raft, counts, with_members);
         status.lanes.retain(|stream| with_members || !light.contains(&stream.peer));
         status
     }
@@ -114,7 +114,7 @@ impl Node {
         self.node_status_from(&self.consensus().brief_status())
     }
 
-    fn node_status_from(&self, raft: &quorate_cluster::Status) -> NodeStatus {
+    pub(in crate::node) fn node_status_from(&self, raft: &quorate_cluster::Status) -> NodeStatus {
         let (state, reason) = self.state(raft);
         let expires = self.0.handles.transport.certificate_expires();
         NodeStatus {
@@ -130,10 +130,18 @@ impl Node {
         }
     }
 
-    fn status_without_members(&self, raft: &quorate_cluster::Status, counts: Counts) -> Status {
+    fn status_from(
+        &self,
+        raft: &quorate_cluster::Status,
+        counts: Counts,
+        with_members: bool,
+    ) -> Status {
         let usage = self.usage();
+        let node = self.node_status_from(raft);
+        let Assessment { health, problems, processes, .. } = health::assess(self, &node, raft);
+        let members = processes.iter().filter(|it| with_members && it.is_member);
         Status {
-            node: self.node_status_from(raft),
+            node,
             cluster: self.cluster_status(raft),
             raft: RaftStatus {
                 role: raft.role.into(),
@@ -148,7 +156,7 @@ impl Node {
             },
             follow: follow_status(raft),
             voters: raft.voters.clone(),
-            members: Vec::new(),
+            members: members.map(|it| it.member_status(raft)).collect(),
             lanes: self.pubsub().peer_stream_report().iter().map(peer_stream_status).collect(),
             subscribers: subscribers_status(&self.pubsub().subscribers_report()),
             sessions: raft.sessions as u64,
@@ -161,7 +169,8 @@ impl Node {
             requests: self.0.latencies.read(),
             messages: messages_status(self.pubsub().traffic()),
             keys: self.consensus().kinds().into_iter().map(|(k, n)| (k, n as u64)).collect(),
-            problems: self.fleet().problems(),
+            health,
+            problems,
             state_bytes: usage.used,
             state_max_bytes: usage.limit,
             state_is_evictable: self.consensus().is_evictable(),
@@ -226,6 +235,12 @@ impl Node {
             }
             Life::Ready | Life::Draining if raft.leader.is_none() => {
                 (State::Halted, plain("no leader is known"))
+            }
+            // Raft remembers its leader for a while, but calls already fail.
+            Life::Ready | Life::Draining
+                if !self.consensus().has_leader() && self.quorum().quorum_error().is_some() =>
+            {
+                (State::Halted, plain("no majority of the voters answers"))
             }
             Life::Ready | Life::Draining if raft.session.is_none() => {
                 (State::Syncing, plain("opening another session"))

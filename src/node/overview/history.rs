@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use quorate_base::ids::NodeId;
+use quorate_base::ids::{NodeId, Placement};
 use quorate_base::ordered::{ColdSort, OrdMap};
 use quorate_base::time::{Clock, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use super::light_updates::Profile;
 use super::moves::Move;
+use super::recording::event_text;
 
 const LOCAL_EVENTS_MAX: usize = 100;
 const MERGED_EVENTS_MAX: usize = 200;
@@ -70,11 +71,28 @@ pub(crate) struct Entry {
     /// How many rooms moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rooms: Option<u64>,
+    /// The process that has ended, which the members may no longer include.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) process: Option<Identity>,
+}
+
+/// Who a process was.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    /// Its name for operators, with the id of the process if that is known.
+    pub(crate) name: String,
+    pub(crate) placement: Placement,
+    pub(crate) copy: bool,
 }
 
 impl Entry {
     pub(super) const fn new(at_ms: u64, kind: Kind, about: String, text: String) -> Self {
-        Self { happening: Happening { at_ms, kind, about, text }, node: None, rooms: None }
+        Self {
+            happening: Happening { at_ms, kind, about, text },
+            node: None,
+            rooms: None,
+            process: None,
+        }
     }
 }
 
@@ -85,7 +103,7 @@ pub struct History {
     entries: Mutex<VecDeque<Entry>>,
     moves: Mutex<VecDeque<Move>>,
     /// The facts that light nodes have sent about themselves, since they do not gossip.
-    pub(super) profiles: Mutex<OrdMap<NodeId, Profile>>,
+    pub(in crate::node) profiles: Mutex<OrdMap<NodeId, Profile>>,
     change_count: AtomicU64,
     /// Wakes the task that informs the gateway.
     pub(super) changed: Notify,
@@ -144,9 +162,11 @@ impl History {
     }
 
     /// Records that `node` has just joined or ended.
-    pub(super) fn record_for(&self, node: NodeId, kind: Kind, about: String, text: String) {
-        let entry = Entry::new(self.now().as_millis(), kind, about, text);
-        self.push(Entry { node: Some(node.to_string()), ..entry });
+    pub(super) fn record_for(&self, node: NodeId, kind: Kind, about: String, process: Identity) {
+        let entry =
+            Entry::new(self.now().as_millis(), kind, about, event_text(kind, &process.name));
+        let process = (kind != Kind::Joined).then_some(process);
+        self.push(Entry { node: Some(node.to_string()), process, ..entry });
     }
 
     pub(super) fn record_move(&self, moved: Move) {
@@ -158,14 +178,25 @@ impl History {
         self.mark_changed();
     }
 
-    /// Calls `revise` with the node id of each recent join or exit, and the event itself. `revise`
-    /// returns `true` if it changed the event.
-    pub(super) fn revise(&self, revise: impl Fn(&str, &mut Happening) -> bool) {
+    /// Corrects the recent joins and exits. For a node id and an event's kind, `revise` returns the
+    /// right kind, and the name of the process if it knows a better one.
+    pub(super) fn revise(&self, revise: impl Fn(&str, Kind) -> Option<(Kind, Option<String>)>) {
         let now = self.now().as_millis();
         let mut entries = self.entries.lock();
         let is_recent = |it: &&mut Entry| now.abs_diff(it.happening.at_ms) <= DEDUP_WINDOW_MS;
-        for Entry { happening, node, .. } in entries.iter_mut().filter(is_recent) {
-            if node.as_ref().is_some_and(|node| revise(node, happening)) {
+        for Entry { happening, node, process, .. } in entries.iter_mut().filter(is_recent) {
+            let Some((kind, name)) = node.as_ref().and_then(|it| revise(it, happening.kind)) else {
+                continue;
+            };
+            let Some(name) = name.or_else(|| Some(process.as_ref()?.name.clone())) else {
+                continue;
+            };
+            let text = event_text(kind, &name);
+            if let Some(process) = process {
+                process.name = name;
+            }
+            if text != happening.text {
+                (happening.kind, happening.text) = (kind, text);
                 self.change_count.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -189,7 +220,7 @@ impl History {
         self.change_count.load(Ordering::Relaxed)
     }
 
-    pub(super) fn read(&self) -> Vec<Entry> {
+    pub(in crate::node) fn read(&self) -> Vec<Entry> {
         self.entries.lock().iter().cloned().collect()
     }
 
@@ -197,7 +228,7 @@ impl History {
         self.moves.lock().iter().cloned().collect()
     }
 
-    pub(super) fn now(&self) -> Timestamp {
+    pub(in crate::node) fn now(&self) -> Timestamp {
         self.clock.now()
     }
 }

@@ -19,10 +19,10 @@ use tokio::time::{sleep, timeout};
 
 use super::history::{Entry, Kind};
 use super::moves::Move;
-use super::recording::event_text;
 use super::remote::{Call, call_replica};
 use super::{Overview, PROFILE_PREFIX, PROFILES_QUERY, process};
 use crate::node::Node;
+use crate::node::health::{Trouble, own_troubles};
 
 /// The pause after each delivery, which batches a burst of events.
 const SEND_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,14 +38,16 @@ pub(crate) struct Profile {
     id: String,
     /// Orders the profiles of one node, since its former gateways keep older ones.
     serial: u64,
-    pub(super) name: String,
-    pid: Option<u32>,
+    pub(in crate::node) name: String,
+    pub(in crate::node) pid: Option<u32>,
     version: String,
     address: SocketAddr,
     host: String,
     zone: String,
     is_stalled: bool,
-    pub(super) is_leaving: bool,
+    pub(in crate::node) is_leaving: bool,
+    #[serde(default)]
+    pub(in crate::node) troubles: Vec<Trouble>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -102,12 +104,9 @@ impl Overview {
             profiles.insert(id, profile.clone());
         }
         history.mark_changed();
-        history.revise(|node, event| {
-            let is_leave = profile.is_leaving && node == profile.id && event.kind == Kind::Gone;
-            if is_leave {
-                (event.kind, event.text) = (Kind::Left, event_text(Kind::Left, &profile.name));
-            }
-            is_leave
+        history.revise(|node, kind| {
+            let is_leave = profile.is_leaving && node == profile.id && kind == Kind::Gone;
+            is_leave.then(|| (Kind::Left, Some(profile.name.clone())))
         });
         self.prune_profiles();
     }
@@ -142,6 +141,7 @@ async fn send_update(node: &Node, since_ms: u64) -> Option<()> {
         zone: member.facts.zone.clone(),
         is_stalled: node.0.stalls.stalled_ms().is_some(),
         is_leaving: node.life().has_handed_over(),
+        troubles: own_troubles(node),
     };
     let mut entries = history.read();
     let mut moves = history.moves();

@@ -20,7 +20,7 @@ mod key;
 mod light_updates;
 mod moves;
 pub(super) mod owners;
-mod process;
+pub(super) mod process;
 mod recording;
 mod remote;
 mod replica_count;
@@ -45,23 +45,23 @@ use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
-pub(crate) use self::history::Entry;
+pub(crate) use self::history::{Entry, Identity};
 pub use self::history::{Happening, History, Kind};
 pub(crate) use self::light_updates::Profile;
 pub(super) use self::light_updates::announce_leave;
 pub(crate) use self::moves::ROOM_PREFIX;
 pub(super) use self::process::process_facts;
-pub(crate) use self::process::{Process, gather_processes};
 pub(super) use self::recording::Recorder;
-pub(crate) use self::remote::{Call, PageQuery, call_replica};
+pub(crate) use self::remote::{Call, PageQuery, call_replica, page_health};
 pub(crate) use self::replica_count::ReplicaCounter;
 pub(crate) use self::rooms::RUST_ROOMS_KEY;
 use super::Node;
 use crate::node::game_rooms::deferred::{READERS_QUERY, RECALL_QUERY};
 use crate::node::handles::Handles;
 use crate::node::peers::members::Members;
+use crate::node::status::ProcessState;
 
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The most light nodes that one refresh of the page asks. Must match `ASKED_MAX` in `light.js`.
 const LIGHT_REPORTS_MAX: usize = 100;
@@ -92,7 +92,7 @@ fn channel(node: NodeId) -> String {
 }
 
 /// Parses a JSON list, skipping items that only a later version understands.
-fn parse_known_items<T: DeserializeOwned>(list: &str) -> Vec<T> {
+pub(super) fn parse_known_items<T: DeserializeOwned>(list: &str) -> Vec<T> {
     let items: Vec<&RawValue> = serde_json::from_str(list).unwrap_or_default();
     items.into_iter().filter_map(|item| serde_json::from_str(item.get()).ok()).collect()
 }
@@ -183,6 +183,10 @@ pub(crate) async fn reports_of(node: &Node, wanted: Option<BTreeSet<NodeId>>) ->
         light.retain(|id| wanted.contains(id));
     }
     nodes.extend(light.into_iter().take(LIGHT_REPORTS_MAX).chain([node.id()]));
+    // A process answers only once it is ready, so no other answer says anything about its speed.
+    let processes = process::processes(node.members());
+    let is_running = |id| processes.get(&id).is_some_and(|it| it.life == ProcessState::Running);
+    let is_running = &is_running;
     let ask = |id: NodeId| async move {
         let started = Instant::now();
         let answer = if id == node.id() {
@@ -190,6 +194,11 @@ pub(crate) async fn reports_of(node: &Node, wanted: Option<BTreeSet<NodeId>>) ->
         } else {
             ask_peer(node.pubsub(), id, REPORT_QUERY).await
         };
+        if is_running(id) && node.life().is_serving() {
+            node.0.health.pings.record(id, started.elapsed(), answer.is_ok());
+        } else {
+            node.0.health.pings.forget(id);
+        }
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         let (report, error) = match answer {
             Ok(report) => (Some(report), None),

@@ -10,37 +10,20 @@ use quorate_base::ids::NodeId;
 use quorate_base::ordered::OrdMap;
 use quorate_base::variables;
 use quorate_net::gossip::{Member, State};
-use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
-use super::REPLY_TIMEOUT;
-use super::remote::{Call, call_replica};
-use crate::node::Node;
 use crate::node::peers::members::{MemberRecord, Members};
+pub(super) use crate::node::status::ProcessState;
 
 const PID_FACT: &str = "pid";
 /// The process's name in PM2 or Kubernetes.
 const TITLE_FACT: &str = "process";
 const TITLE_MAX: usize = 63;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Process {
-    pub(crate) name: String,
-    pub(crate) pid: Option<u32>,
-    pub(crate) life: ProcessState,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum ProcessState {
-    Starting,
-    Running,
-    Leaving,
-    Left,
-    /// Gossip considers the process unreachable.
-    Silent,
-    /// The lock file proves the process dead, but its session is still open.
-    Died,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Process {
+    pub(super) name: String,
+    pub(super) pid: Option<u32>,
+    pub(super) life: ProcessState,
 }
 
 pub(in crate::node) fn process_facts() -> impl Iterator<Item = (String, String)> {
@@ -57,12 +40,12 @@ fn title(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     Some(title.chars().filter(|it| !it.is_control()).take(TITLE_MAX).collect())
 }
 
-pub(super) fn pid(member: &Member) -> Option<u32> {
+pub(in crate::node) fn pid(member: &Member) -> Option<u32> {
     member.facts.others.get(PID_FACT)?.parse().ok()
 }
 
 /// Returns the configured name, or else the PM2, pod or host name with the PID.
-pub(super) fn display_name(member: &Member) -> String {
+pub(in crate::node) fn display_name(member: &Member) -> String {
     let facts = &member.facts;
     let id = member.id.to_string();
     if !facts.name.is_empty() && facts.name != id {
@@ -73,7 +56,8 @@ pub(super) fn display_name(member: &Member) -> String {
     format!("{} (pid {pid})", if title.is_empty() { "process" } else { title })
 }
 
-fn life(record: &MemberRecord<'_>) -> ProcessState {
+/// Returns what gossip, the sessions and the lock files say about a process.
+pub(in crate::node) fn life(record: &MemberRecord<'_>) -> ProcessState {
     let is_dead = record.is_dead;
     let Some(member) = record.gossip.filter(|_| !record.is_light) else {
         return match record.session {
@@ -101,22 +85,6 @@ pub(super) fn processes(members: &Members) -> OrdMap<NodeId, Process> {
         Some((*id, Process { name, pid: record.gossip.and_then(pid), life: life(record) }))
     };
     members.with_table(&BTreeMap::new(), |all| all.iter().filter_map(process).collect())
-}
-
-pub(super) fn processes_by_text_id(members: &Members) -> OrdMap<String, Process> {
-    processes(members).into_iter().map(|(id, process)| (id.to_string(), process)).collect()
-}
-
-/// Returns the processes by node id. A light node adds what its gateway knows from gossip.
-pub(crate) async fn gather_processes(node: &Node) -> OrdMap<String, Process> {
-    let mut all = processes_by_text_id(node.members());
-    if node.consensus().is_light()
-        && let Ok(Ok(json)) = timeout(REPLY_TIMEOUT, call_replica(node, &Call::Processes)).await
-        && let Ok(known) = serde_json::from_str::<OrdMap<_, _>>(&json)
-    {
-        all.extend(known);
-    }
-    all
 }
 
 #[cfg(test)]

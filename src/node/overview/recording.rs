@@ -8,13 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_base::ids::{FormationId, NodeId, SessionId};
+use quorate_base::ordered::OrdMap;
 use quorate_base::time::Clock;
 use quorate_cluster::{Consensus, SessionPeer, SessionPeers};
 use quorate_data::keyspace::FAILURES_MAX;
 use quorate_net::gossip::{Membership, State, View};
 
-use super::history::{History, Kind};
+use super::history::{History, Identity, Kind};
 use super::moves::Move;
 use super::process;
 use crate::node::Event;
@@ -51,6 +53,9 @@ pub(in crate::node) struct Recorder {
     id: NodeId,
     consensus: Consensus,
     membership: Arc<Membership>,
+    /// The name of the process behind each session. A node with a data folder keeps its id, so
+    /// gossip may already describe its next process when the session ends.
+    names: Mutex<OrdMap<SessionId, String>>,
 }
 
 impl Recorder {
@@ -60,6 +65,7 @@ impl Recorder {
             id: handles.id,
             consensus: handles.consensus.clone(),
             membership: Arc::clone(&handles.membership),
+            names: Mutex::default(),
         }
     }
 
@@ -71,13 +77,16 @@ impl Recorder {
     pub(super) async fn run(&self) {
         let mut light = self.consensus.watch_light();
         let mut sessions = self.consensus.sessions();
+        let mut views = self.membership.changes();
         while light.wait_for(|is_light| !is_light).await.is_ok() {
             let mut known = sessions.borrow_and_update().clone();
             loop {
+                self.remember_names(&known);
                 tokio::select! {
                     biased;
                     Ok(()) = light.changed() => break,
                     Ok(()) = sessions.changed() => {}
+                    Ok(()) = views.changed() => continue,
                     else => return,
                 }
                 let (ended, begun) = {
@@ -87,6 +96,20 @@ impl Recorder {
                 known.retain(|session, _| !ended.contains_key(session));
                 self.record_session_changes(&known, &ended, &begun);
                 known.extend(begun);
+            }
+        }
+    }
+
+    fn remember_names(&self, sessions: &SessionPeers) {
+        let view = self.membership.view();
+        let mut names = self.names.lock();
+        names.retain(|session, _| sessions.contains_key(session));
+        for (session, peer) in sessions {
+            // A process is ready only after it has replaced the session of its predecessor.
+            let member =
+                view.get(&peer.node).filter(|it| it.alive && it.facts.state == State::Ready);
+            if let Some(member) = member {
+                names.entry(*session).or_insert_with(|| process::display_name(member));
             }
         }
     }
@@ -103,7 +126,9 @@ impl Recorder {
     }
 
     /// Records that a process joined or ended. If it announced a leave, the end counts as graceful.
-    fn record_process(&self, peer: &SessionPeer, kind: Kind, about: String) {
+    fn record_process(&self, session: SessionId, peer: &SessionPeer, kind: Kind) {
+        let is_join = kind == Kind::Joined;
+        let about = if is_join { format!("begin {session}") } else { session_end_key(session) };
         let view = self.membership.view();
         let member = view.get(&peer.node);
         // Hold the lock until the event is recorded. A light node's announcement of its leave is
@@ -112,25 +137,33 @@ impl Recorder {
         let profile = profiles.get(&peer.node);
         let is_leaving = member.is_some_and(|it| it.facts.state == State::Leaving)
             || profile.is_some_and(|it| it.is_leaving);
-        let kind = if is_leaving && kind != Kind::Joined { Kind::Left } else { kind };
-        let name = profile.map_or(&peer.placement.name, |it| &it.name);
-        let name = member.map_or_else(|| name.clone(), process::display_name);
-        self.history.record_for(peer.node, kind, about, event_text(kind, &name));
+        let kind = if is_leaving && !is_join { Kind::Left } else { kind };
+        let name = match member {
+            Some(member) if is_join || is_in_memory(&member.facts) => process::display_name(member),
+            Some(_) => self.names.lock().get(&session).cloned().unwrap_or_else(|| {
+                let has_name = peer.placement.name != peer.node.to_string();
+                let placement = &peer.placement;
+                if has_name {
+                    placement.name.clone()
+                } else {
+                    format!("the process at {}", placement.address)
+                }
+            }),
+            None => profile.map_or(&peer.placement.name, |it| &it.name).clone(),
+        };
+        let process = Identity { name, placement: peer.placement.clone(), copy: member.is_some() };
+        self.history.record_for(peer.node, kind, about, process);
     }
 
     /// Corrects recent events from gossip, which lags the log. It supplies a new process's name,
     /// and tells observers that a leave was graceful.
     pub(in crate::node) fn revise_history(&self, view: &View) {
-        self.history.revise(|node, event| {
-            let Some(member) = node.parse().ok().and_then(|id| view.get(&id)) else { return false };
-            if event.kind == Kind::Gone && member.facts.state == State::Leaving {
-                event.kind = Kind::Left;
-            }
-            let before = std::mem::replace(
-                &mut event.text,
-                event_text(event.kind, &process::display_name(member)),
-            );
-            before != event.text
+        self.history.revise(|node, kind| {
+            let member = view.get(&node.parse().ok()?)?;
+            let has_left = kind == Kind::Gone && member.facts.state == State::Leaving;
+            let is_same_process = kind == Kind::Joined || is_in_memory(&member.facts);
+            let name = is_same_process.then(|| process::display_name(member));
+            Some((if has_left { Kind::Left } else { kind }, name))
         });
     }
 
@@ -154,11 +187,11 @@ impl Recorder {
             // A newly elected leader looks halted until its first acks arrive.
             Event::Halted if self.history.contains_recent(&format!("leader {}", self.id)) => {}
             Event::Halted => {
-                let text = format!("{} cannot reach a leader and refuses writes", own_name());
+                let text = format!("{} has no leader, and refuses reads and writes", own_name());
                 self.history.record(Kind::Trouble, halted_key, text);
             }
             Event::Resumed if !self.history.contains(&halted_key) => {}
-            Event::Resumed => trouble(format!("{} accepts writes again", own_name())),
+            Event::Resumed => trouble(format!("{} has a leader again, and serves", own_name())),
             Event::SessionLost { .. } => {
                 trouble(format!("{} stalled or was cut off, and lost its session", own_name()));
             }
@@ -217,7 +250,7 @@ impl Recorder {
         let found = (sessions.borrow().iter())
             .find_map(|(session, peer)| (peer.node == node).then(|| (*session, peer.clone())));
         if let Some((session, peer)) = found {
-            self.record_process(&peer, Kind::Died, session_end_key(session));
+            self.record_process(session, &peer, Kind::Died);
         }
     }
 
@@ -242,16 +275,15 @@ impl Recorder {
                 && view.get(&peer.node).is_none_or(|it| is_in_memory(&it.facts))
         };
         for (session, peer) in ended {
-            let about = session_end_key(*session);
-            if is_same_process(peer) || self.history.contains(&about) {
+            if is_same_process(peer) || self.history.contains(&session_end_key(*session)) {
                 continue;
             }
             let kind = if self.consensus.has_left(peer.node) { Kind::Left } else { Kind::Gone };
-            self.record_process(peer, kind, about);
+            self.record_process(*session, peer, kind);
         }
         for (session, peer) in begun {
             if !is_same_process(peer) {
-                self.record_process(peer, Kind::Joined, format!("begin {session}"));
+                self.record_process(*session, peer, Kind::Joined);
             }
         }
     }

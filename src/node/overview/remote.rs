@@ -11,12 +11,13 @@ use quorate_data::command::{Reply, Request};
 use quorate_data::keyspace::Seen;
 use serde::{Deserialize, Serialize};
 use serde_json::to_string;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{Instant, timeout};
 
 use super::light_updates::LightUpdate;
-use super::{key, process, rooms};
+use super::{key, rooms};
 use crate::node::calls::queries::Query;
-use crate::node::{Error, Node};
+use crate::node::{Error, Node, health};
 
 /// Shorter than the browser's timeout, so that the page can show the reason.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -27,8 +28,8 @@ pub(crate) enum Call {
     Rooms { from: usize, find: String },
     /// The keys and the room with this name.
     Key(String),
-    /// The name and state of each process.
-    Processes,
+    /// The verdict on the cluster, and the state of each process.
+    Health,
     #[serde(rename = "News")]
     LightUpdate(Box<LightUpdate>),
     /// The rooms that are set aside.
@@ -46,7 +47,7 @@ impl Query for PageQuery {
         let json = match serde_json::from_str(&self.0) {
             Ok(Call::Rooms { from, find }) => to_string(&rooms::search(node, from, find).await?),
             Ok(Call::Key(name)) => to_string(&key::look_up(node, name).await),
-            Ok(Call::Processes) => to_string(&process::processes_by_text_id(node.members())),
+            Ok(Call::Health) => to_string(&health::for_page(node)),
             Ok(Call::SetAside) => to_string(&rooms::set_aside(node).await),
             Ok(Call::LightUpdate(update)) => {
                 node.0.overview.receive_update(*update);
@@ -67,6 +68,18 @@ pub(crate) async fn call_replica(node: &Node, call: &Call) -> Result<String, Str
     let answer = timeout(CALL_TIMEOUT, node.query(query)).await;
     let answer = answer.map_err(|_| format!("no replica answered within {CALL_TIMEOUT:?}"))?;
     answer.map_err(|error| error.to_string())?
+}
+
+/// Returns the answer to [`Call::Health`]. A light node knows less than its gateway, so it gives
+/// its own only if that one does not answer.
+pub(crate) async fn page_health(node: &Node) -> Option<Box<RawValue>> {
+    if node.consensus().is_light()
+        && node.consensus().has_leader()
+        && let Ok(Ok(json)) = timeout(super::REPLY_TIMEOUT, call_replica(node, &Call::Health)).await
+    {
+        return RawValue::from_string(json).ok();
+    }
+    to_raw_value(&health::for_page(node)).ok()
 }
 
 /// Reads the local state; call it only inside a query. Keys past their deadline count as missing,

@@ -13,7 +13,7 @@ use quorate_cluster::{Consensus, SessionPeers};
 use quorate_net::gossip::{Member, Membership, State};
 use tokio::sync::watch;
 
-use crate::node::status::{Counts, MemberStatus, Role};
+use crate::node::status::Counts;
 
 /// One member's data from gossip, the Raft group and the sessions.
 #[derive(Default)]
@@ -24,13 +24,13 @@ pub(in crate::node) struct MemberRecord<'a> {
     /// Whether its lock file proves the process dead.
     pub(in crate::node) is_dead: bool,
     pub(in crate::node) session: Option<SessionId>,
-    is_local: bool,
+    pub(in crate::node) is_local: bool,
 }
 
 pub(in crate::node) type MemberTable<'a> = OrdMap<NodeId, MemberRecord<'a>>;
 
 impl MemberRecord<'_> {
-    fn is_alive(&self) -> bool {
+    pub(in crate::node) fn is_alive(&self) -> bool {
         match self.gossip.filter(|_| !self.is_light) {
             Some(member) => member.alive && member.facts.state != State::Leaving,
             None => self.is_local || (self.session.is_some() && !self.is_dead),
@@ -40,40 +40,6 @@ impl MemberRecord<'_> {
     const fn is_replica(&self) -> bool {
         self.session.is_some() && !self.is_light
     }
-
-    fn status(&self, id: NodeId, raft: &quorate_cluster::Status) -> Option<MemberStatus> {
-        let facts = self.gossip.map(|member| &member.facts);
-        let gossiped = facts.map(|it| (&it.name, it.address, &it.host, &it.zone));
-        let logged = self.placement.map(|it| (&it.name, it.address, &it.host, &it.zone));
-        let (name, address, host, zone) = gossiped.or(logged)?;
-        let role = if raft.leader == Some(id) {
-            Some(Role::Leader)
-        } else if raft.voters.contains(&id) {
-            Some(Role::Follower)
-        } else {
-            self.placement.map(|_| Role::Observer)
-        };
-        Some(MemberStatus {
-            id,
-            name: name.clone(),
-            address,
-            host: host.clone(),
-            zone: zone.clone(),
-            version: facts.map(|it| it.version.clone()).unwrap_or_default(),
-            alive: self.is_alive(),
-            role,
-            session: self.session.map(|it| it.to_string()),
-            bound: self.session.and_then(|it| raft.bound.get(&it)).map_or(0, |it| *it as u64),
-            copy: !self.is_light,
-        })
-    }
-}
-
-pub(in crate::node) fn members(
-    table: &MemberTable<'_>,
-    raft: &quorate_cluster::Status,
-) -> Vec<MemberStatus> {
-    table.iter().filter_map(|(id, record)| record.status(*id, raft)).collect()
 }
 
 pub(in crate::node) fn light_nodes(table: &MemberTable<'_>) -> BTreeSet<NodeId> {

@@ -63,11 +63,12 @@ const fn finding(verdict: Verdict, text: String) -> Finding {
 /// # Errors
 /// Fails if no port can be bound for the check.
 pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
-    examine_with(url, false).await
+    Ok(examine_with(url, false).await?.0)
 }
 
-/// Like [`examine`]. If `verifies`, it also reads the whole copy in the fleet's store.
-pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Finding>, Error> {
+/// Like [`examine`]. If `verifies`, it also reads the whole copy in the fleet's store. It also
+/// returns whether a node has accepted the secret, so that it can be asked for its verdict.
+pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<(Vec<Finding>, bool), Error> {
     let url = &url.clone().at(address::own_ip);
     let mut findings = Box::pin(check_store(url, verifies)).await?;
     let mut addresses = Vec::new();
@@ -89,9 +90,8 @@ pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Findin
     let first = match address::choose(&addresses) {
         Ok(first) => first,
         Err(why) => {
-            return Ok(
-                [findings, vec![finding(Verdict::Bad, format!("{OWN_ADDRESS}: {why}"))]].concat()
-            );
+            findings.push(finding(Verdict::Bad, format!("{OWN_ADDRESS}: {why}")));
+            return Ok((findings, false));
         }
     };
     let (transport, _incoming) = listen(url, first).await?;
@@ -105,6 +105,8 @@ pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Findin
     transport.close("checked").await;
     let formations: OrdSet<_> =
         results.iter().filter_map(|(_, formation)| formation.clone()).collect();
+    let mut per_seed = results.iter().flat_map(|(per_seed, _)| per_seed);
+    let has_node = per_seed.any(|it| it.verdict == Verdict::Good);
     findings.extend(results.into_iter().flat_map(|(per_seed, _)| per_seed));
     if formations.len() > 1 {
         findings.push(finding(
@@ -112,7 +114,7 @@ pub(crate) async fn examine_with(url: &Url, verifies: bool) -> Result<Vec<Findin
             format!("the fleet is split: the seeds are in {} clusters", formations.len()),
         ));
     }
-    Ok(findings)
+    Ok((findings, has_node))
 }
 
 /// Checks the access to the fleet's store, if it has one.
@@ -248,10 +250,8 @@ async fn check_seed(transport: &Transport, address: SocketAddr) -> (Vec<Finding>
         (Some(formation), Some((_, leader))) => {
             (Verdict::Good, format!("its cluster {formation} is led by node {}", leader.name))
         }
-        (Some(formation), None) => {
-            (Verdict::Bad, format!("its cluster {formation} has no leader; see its /readyz"))
-        }
-        (None, _) if report.is_light => (Verdict::Bad, "it has no leader; see its /readyz".into()),
+        (Some(formation), None) => (Verdict::Bad, format!("its cluster {formation} has no leader")),
+        (None, _) if report.is_light => (Verdict::Bad, "it has no leader".into()),
         (None, _) => (Verdict::Doubtful, "it is in no cluster yet".to_owned()),
     };
     findings.push(seed_finding(verdict, text));

@@ -222,7 +222,8 @@ async fn healthz() -> &'static str {
 }
 
 /// Succeeds when the node has caught up and can serve, and its game has started. It fails on a node
-/// that is shutting down or has no majority.
+/// that is shutting down or has no majority, with the reason and the verdict's advice. A warning
+/// never fails it.
 async fn readyz(State(source): State<Arc<dyn StatusSource>>) -> Response {
     let node = source.node();
     if node.state == status::State::Ready {
@@ -232,7 +233,10 @@ async fn readyz(State(source): State<Arc<dyn StatusSource>>) -> Response {
         return "ok\n".into_response();
     }
     let reason = node.reason.unwrap_or_else(|| format!("{:?}", node.state).to_lowercase());
-    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
+    let notices = source.status_of(false).health.notices.into_iter();
+    let advice = notices.filter(|it| it.subject == "service" && !it.remedy.is_empty());
+    let advice: String = advice.map(|it| format!("{}. {}\n", it.title, it.remedy)).collect();
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n{advice}")).into_response()
 }
 
 /// Returns the JSON of `quorate status --json`, without the rooms that are set aside. The help of

@@ -41,7 +41,6 @@ const ROUTES: [(&str, Class, u16); 18] = [
     ("GET /page/history", Class::Page, 200),
     ("GET /page/rooms/0", Class::Page, 200),
     ("GET /page/rooms/0/page.js", Class::Page, 200),
-    ("GET /page/key/k", Class::Page, 200),
     ("GET /backup", Class::Operator, 200),
     ("HEAD /backup", Class::Operator, 200),
     ("GET /backup?format=rdb", Class::Operator, 200),

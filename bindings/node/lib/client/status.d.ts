@@ -3,6 +3,22 @@
 
 export type Role = "leader" | "follower" | "observer";
 
+/** `left` is a clean shutdown. `died` is a proven crash, and `gone` a silence after which the node was removed. */
+export type ProcessState = "starting" | "running" | "stalled" | "leaving" | "left" | "silent" | "died" | "gone";
+
+/** A `note` may be intended or brief, and does not count as a problem. */
+export type Severity = "ok" | "note" | "warning" | "critical";
+
+/** One finding of a node's verdict. The wording can change between releases. */
+export interface Notice {
+  severity: Severity;
+  subject: "service" | "margin" | "process" | "state" | "node" | "summary";
+  title: string;
+  cause: string;
+  /** What to do with this cluster's settings. It may be empty. */
+  remedy: string;
+}
+
 /** A node as another one sees it. */
 export interface MemberStatus {
   id: string;
@@ -12,6 +28,11 @@ export interface MemberStatus {
   zone: string;
   version: string;
   alive: boolean;
+  state: ProcessState;
+  /** Its configured name, or else its name in PM2, its pod or its host. */
+  process: string;
+  /** Only its gateway knows that of a light node. */
+  pid: number | null;
   /** Whether it has a copy of the state. */
   copy?: boolean;
   role: Role | null;
@@ -128,7 +149,9 @@ export interface Status {
   messages: { published: number; unreliable: number; delivered: number };
   /** How many keys of each type there are. */
   keys: Record<string, number>;
-  /** Human-readable descriptions of the problems between this node and the others. */
+  /** The node's verdict on the cluster, with the worst notice first. */
+  health: { severity: Severity; notices: Notice[] };
+  /** The warnings and critical notices as plain texts, without those that other nodes report about themselves. */
   problems: string[];
   state_bytes: number;
   state_max_bytes: number | null;

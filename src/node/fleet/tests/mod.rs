@@ -4,6 +4,7 @@
 
 mod durability;
 mod hand_overs;
+mod health;
 mod merges;
 mod votes;
 

@@ -100,7 +100,10 @@ async fn the_page_of_a_light_node_shows_rooms_keys_and_all_reports() {
     assert_eq!(key["keys"][0]["owners"]["node-5"], 1);
     let are_ready = |all: &Value| (0..5).all(|index| all[index][1]["state"] == "ready");
     wait_for(async || json!(reports(&light).await), are_ready).await;
-    assert_eq!(call(&light, &Call::Processes).await[voters[0].id().to_string()]["name"], "node-1");
+    let verdict = json!(crate::node::overview::page_health(&light).await);
+    let id = voters[0].id().to_string();
+    let row = verdict["processes"].as_array().unwrap().iter().find(|it| it["id"] == id).unwrap();
+    assert_eq!((&row["name"], &row["pid"]), (&json!("node-1"), &json!(std::process::id())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,6 +114,10 @@ async fn replicas_learn_of_the_stalls_moves_and_leaves_of_light_nodes() {
     let profiles = async || json!(voters[0].overview().profiles().await);
     light.stall_program(Instant::now());
     wait_for(&profiles, |it| it[&id]["is_stalled"] == true).await;
+    for voter in &voters {
+        let names_it = |it: &Value| it["health"]["notices"][0]["title"] == "node-4 is stalled";
+        wait_for(async || status(voter), names_it).await;
+    }
     light.resume_program().await;
     wait_for(&profiles, |it| it[&id]["is_stalled"] == false).await;
     until(&voters[0], |it| it.text.starts_with("node-4 stalled for ")).await;

@@ -62,6 +62,7 @@ const SHAPES = {
   joined: "M8 3v10M3 8h10",
   left: "M3 8h10",
   moved: "M2 8h11.5M9.5 4l4 4-4 4",
+  note: "M8 1.5a6.5 6.5 0 1 0 .01 0zM8 7.5v4M8 4.7v.4",
   plain: "M7 2.5a4.5 4.5 0 1 0 .01 0zM10.3 10.3 14 14",
 };
 SHAPES.died = SHAPES.gone = SHAPES.silent = SHAPES.bad;

@@ -1,25 +1,25 @@
-// Makes rates, percentiles and judgements of speed out of the totals that processes report, and writes figures as text.
+// Makes rates and percentiles out of the totals that processes report, and writes figures as text.
 // Owns what this page remembers of earlier answers. Knows no elements. Invariant: a process that restarted starts from nothing.
 
 import { isLight } from "./light.js";
 
 /** How far the charts go back, in milliseconds. */
 const CHARTED = 5 * 60_000;
-/** How many answers the judgement of speed goes back. */
+/** How many answers the column Ping goes back. */
 const ANSWERS = 8;
-/** An answer within this many milliseconds is never slow. */
+/** A light node whose answer takes more milliseconds than this is asked again soon. */
 const FAST = 50;
 
 // Making a format costs far more than using it.
 const NUMBERS = [0, 1].map((digits) => new Intl.NumberFormat("en", { maximumFractionDigits: digits }));
-const SIZES = [["GiB", 2 ** 30], ["MiB", 2 ** 20], ["KiB", 2 ** 10]];
+const SIZES = [["GiB", 2 ** 30], ["MiB", 2 ** 20], ["KiB", 2 ** 10], ["B", 1]];
 const SPANS = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000], ["s", 1000]];
 
 export const number = (value, digits = 0) => (value == null ? "–" : NUMBERS[digits].format(value));
 /** A number with a decimal place while it is small. */
 export const rough = (value) => number(value, value < 10 ? 1 : 0);
 export const count = (value, one, many = `${one}s`) => `${number(value)} ${value === 1 ? one : many}`;
-export const time = (ms) => (ms == null ? "–" : ms >= 1000 ? `${number(ms / 1000, 1)} s` : `${rough(ms)} ms`);
+export const time = (ms) => (ms == null ? "–" : ms >= 120_000 ? span(ms) : ms >= 1000 ? `${number(ms / 1000, 1)} s` : `${rough(ms)} ms`);
 export const clock = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" }).format;
 
 const inUnits = (units, format) => (value) => {
@@ -43,8 +43,6 @@ export function quantile(classes, counts, share) {
   return classes.at(-1) * 2;
 }
 
-const median = (numbers) => numbers.toSorted((a, b) => a - b)[Math.floor(numbers.length / 2)];
-
 export class Figures {
   /** What is known of each process, by its id. */
   processes = new Map();
@@ -58,9 +56,7 @@ export class Figures {
     const sum = { at: now, requests: 0, messages: 0, delivered: 0, classes: view.classes.map(() => 0).concat(0) };
     for (const { id, micros, report, error } of view.nodes) {
       const known = this.processes.get(id) ?? { answers: [] };
-      // A process answers only once it is ready.
-      const isStarting = (view.processes[id]?.life ?? "starting") === "starting";
-      known.answers = error && isStarting ? [] : [...known.answers, error ? null : micros / 1000].slice(-ANSWERS);
+      known.answers = error ? [] : [...known.answers, micros / 1000].slice(-ANSWERS);
       known.error = error;
       if (error) known.rates = undefined;
       if (report) this.#compare(known, report);
@@ -116,30 +112,12 @@ export class Figures {
   /** The slowest of the last answers of a process in milliseconds; none if it gives none now. */
   answersIn(id) {
     const answers = this.processes.get(id)?.answers ?? [];
-    return answers.at(-1) == null ? null : Math.max(...answers.filter((answer) => answer !== null));
-  }
-
-  /** Tells whether a process that has a session has not answered at all of late. */
-  isSilent(id) {
-    const answers = this.processes.get(id)?.answers ?? [];
-    return answers.length > 1 && answers.slice(-2).every((answer) => answer === null);
+    return answers.length === 0 ? null : Math.max(...answers);
   }
 
   /** Returns whether the last answer of a process was late, missing or bad news, so that it should be asked again soon. */
   isSuspect(id) {
     const { answers = [], error, report, rates } = this.processes.get(id) ?? {};
     return Boolean(error) || answers.at(-1) > FAST || report?.problems?.length > 0 || rates?.lost > 0;
-  }
-
-  /** The processes that are much slower than the others: those that often take more than 50 ms and four times the usual. */
-  slow() {
-    const answering = [...this.processes].filter(([, { answers }]) => answers.some((answer) => answer !== null));
-    const typical = ([, { answers }]) => median(answers.map((answer) => answer ?? 1000));
-    if (answering.length < 2) return [];
-    const usual = median(answering.map(typical).sort((a, b) => a - b).slice(0, Math.ceil(answering.length / 2)));
-    const limit = Math.max(FAST, usual * 4);
-    return answering
-      .filter(([id, { answers, error }]) => !this.isSilent(id) && !error?.includes("session") && answers.filter((answer) => (answer ?? 1000) > limit).length >= 3)
-      .map(([id]) => ({ id, usual, takes: Math.max(...this.processes.get(id).answers.map((answer) => answer ?? 1000)) }));
   }
 }

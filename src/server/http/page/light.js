@@ -1,7 +1,7 @@
 // Chooses which light nodes the page lists, and which ones it asks for their figures.
 // Knows no elements. Invariant: one refresh asks a bounded number of nodes, and every node gets its turn.
-// Joins, crashes, stalls and moved rooms do not wait for a turn, because light nodes report them to their gateways.
-// Slowness, problems and lost messages do, for about 75 s among 1,000 healthy processes.
+// Joins, crashes, stalls, problems and moved rooms do not wait for a turn, because light nodes report them to their gateways.
+// Slowness and the counters of lost messages do, for about 75 s among 1,000 healthy processes.
 
 /** The most light nodes that one refresh asks. The serving node has the same limit. */
 const ASKED_MAX = 100;
@@ -9,7 +9,7 @@ const ASKED_MAX = 100;
 const TROUBLED_MAX = 30;
 export const PAGE_ROWS = 32;
 
-/** @typedef {import("./processes.js").Process} Process */
+/** @typedef {import("./names.js").Process} Process */
 
 const inOrder = new Intl.Collator("en", { numeric: true }).compare;
 

@@ -2,19 +2,19 @@
 //!
 //! ```text
 //! GET /                         the page; its assets are under /page/
-//! GET /page/cluster[?light=IDS] all members, and the reports of the replicas and of these light nodes
+//! GET /page/cluster[?light=IDS] the verdict, all members, and the reports of replicas and these light nodes
 //! GET /page/history             recent events
 //! GET /page/profiles            the names, versions and stalls of light nodes
 //! GET /page/rooms/FROM[/FIND]   one page of the rooms that match FIND
-//! GET /page/key/NAME            one key: type, expiry, owners
 //! ```
 //!
 //! All routes are read-only; `admission.rs` controls access. Invariants: the page loads no external
 //! resource; other sites cannot read or frame it; data is gathered only on request.
 //!
-//! `page.js` asks and draws, `processes.js` decides the status of each process, `light.js` chooses
-//! the light nodes to list and to ask, `figures.js` computes rates, and `advice.js` words the
-//! notices. A light node can serve the page too, and needs no copy of the state for that.
+//! The page judges nothing: `src/node/health` gives it the notices and the state of each process.
+//! `page.js` asks and draws, `names.js` names the processes, `light.js` chooses the light nodes to
+//! list and to ask, `figures.js` computes rates, and `losses.js` words the counters of lost
+//! messages. A light node can serve the page too, and needs no copy of the state for that.
 
 pub(super) mod admission;
 #[cfg(test)]
@@ -30,12 +30,13 @@ use axum::routing::get;
 use axum::{Json, Router};
 use quorate_base::ordered::OrdMap;
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 use self::admission::{Admission, admit};
 use super::Config;
 use crate::node::config::Password;
 use crate::node::monitoring::meter;
-use crate::node::overview::{self, Call, Entry, NodeAnswer, Process, Profile};
+use crate::node::overview::{self, Call, Entry, NodeAnswer, Profile};
 use crate::node::{Node, Status};
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -48,9 +49,9 @@ const FILES: &[(&str, &str, &str)] = &[
     ("page.js", SCRIPT, include_str!("page.js")),
     ("dom.js", SCRIPT, include_str!("dom.js")),
     ("figures.js", SCRIPT, include_str!("figures.js")),
-    ("processes.js", SCRIPT, include_str!("processes.js")),
+    ("names.js", SCRIPT, include_str!("names.js")),
     ("light.js", SCRIPT, include_str!("light.js")),
-    ("advice.js", SCRIPT, include_str!("advice.js")),
+    ("losses.js", SCRIPT, include_str!("losses.js")),
     ("charts.js", SCRIPT, include_str!("charts.js")),
     ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
 ];
@@ -90,7 +91,6 @@ fn routes(node: Node) -> Router {
         .route("/page/profiles", get(profiles))
         .route("/page/rooms/{from}", get(all_rooms))
         .route("/page/rooms/{from}/{*find}", get(rooms))
-        .route("/page/key/{*name}", get(key))
         .with_state(node)
 }
 
@@ -131,21 +131,21 @@ struct Cluster {
     /// Upper bounds of the latency buckets in the reports, in microseconds.
     classes: &'static [u64],
     nodes: Vec<NodeAnswer>,
-    /// Member processes by node id.
-    processes: OrdMap<String, Process>,
+    /// The verdict as `health`, and the rows of the table as `processes`.
+    verdict: Option<Box<RawValue>>,
 }
 
 async fn cluster(State(node): State<Node>, RawQuery(query): RawQuery) -> Json<Cluster> {
     let wanted = query.as_deref().and_then(|query| query.strip_prefix("light="));
     let wanted = wanted.map(|ids| ids.split(',').filter_map(|id| id.parse().ok()).collect());
     let nodes = overview::reports_of(&node, wanted).await;
-    let processes = overview::gather_processes(&node).await;
+    let verdict = overview::page_health(&node).await;
     let mut status = node.status();
     status.lanes.clear();
     let voters_target =
         u16::try_from(node.settings().get(quorate_data::command::settings::Setting::VotersTarget))
             .unwrap_or(u16::MAX);
-    Json(Cluster { status, voters_target, classes: &meter::CLASSES, nodes, processes })
+    Json(Cluster { status, voters_target, classes: &meter::CLASSES, nodes, verdict })
 }
 
 async fn history(State(node): State<Node>) -> Json<Vec<Entry>> {
@@ -162,10 +162,6 @@ async fn all_rooms(state: State<Node>, Path(from): Path<usize>) -> Response {
 
 async fn rooms(State(node): State<Node>, Path((from, find)): Path<(usize, String)>) -> Response {
     call_replica(&node, &Call::Rooms { from, find }).await
-}
-
-async fn key(State(node): State<Node>, Path(name): Path<String>) -> Response {
-    call_replica(&node, &Call::Key(name)).await
 }
 
 async fn call_replica(node: &Node, call: &Call) -> Response {

@@ -1,15 +1,13 @@
 // Asks the node that serves this page, and shows what it tells.
-// Owns the elements of the page and the rhythm of questions: none while the page is hidden. Invariant: it only reads.
+// Owns the elements of the page and the rhythm of questions: none while the page is hidden. Invariants: it only reads, and the node does the judging.
 
-import { aboutRaft, advice, byName, inOrder, losses, NEARLY_FULL } from "./advice.js";
 import { chart } from "./charts.js";
 import { h, icon, s, show, update, write } from "./dom.js";
 import { clock, count, Figures, number, rough, size, span, time } from "./figures.js";
 import { isLight, PAGE_ROWS, Rotation, search } from "./light.js";
-import { addProfiles, hasCrashed, isUnsure, isUp, named, nameOf, processesOf } from "./processes.js";
+import { losses } from "./losses.js";
+import { byName, hasCrashed, inOrder, isUp, named, nameOf, processesOf } from "./names.js";
 
-/** From this age on, nodes report the copy in the store as a problem. */
-const STORE_AGE_MAX = 10_000;
 const PAUSE = 2000;
 /** The pause once all has been well for `CALM_AFTER`. */
 const CALM_PAUSE = 5000;
@@ -18,9 +16,13 @@ const CALM_AFTER = 20_000;
 const ROOMS = 25;
 /** A replica reads all rooms for each listing, so the page waits this long for each room before it asks again. */
 const PAUSE_PER_ROOM = 0.3;
-const STATES = { silent: "no answer", left: "left cleanly" };
-/** The events that only the switch “Raft details” shows: elections, changes of the voters, and a node's contact with the leader. */
-const isRaft = ({ kind, about }) => kind === "leader" || kind === "votes" || /^halted |^trouble .* again$/.test(about);
+const STATES = { silent: "no answer", unknown: "out of date" };
+/** The look of each severity of a notice. */
+const LEVELS = { ok: "good", note: "note", warning: "warn", critical: "bad" };
+/** The events that only the switch “Raft details” shows: elections, and changes of the voters. */
+const isRaft = ({ kind }) => kind === "leader" || kind === "votes";
+/** The fragment of the address that keeps that switch on across a reload. */
+const RAFT_FRAGMENT = "#raft-details";
 
 const at = (id) => document.getElementById(id);
 const figures = new Figures();
@@ -37,12 +39,13 @@ async function ask(path) {
   return answer.json();
 }
 
-function notice({ level, title, cause, remedy }) {
+function notice({ severity, title, cause, remedy }) {
+  const level = LEVELS[severity] ?? "warn";
   return h("div", { class: `notice ${level}` }, icon(level), h("div", {}, h("h3", {}, title), cause ? h("p", {}, cause) : null, remedy ? h("p", {}, remedy) : null));
 }
 
 function showAdvice(all) {
-  if (all.some(({ level }) => level !== "good")) calmSince = Date.now();
+  if (all.some(({ severity }) => severity !== "ok")) calmSince = Date.now();
   show(at("advice"), all, () => all.map(notice));
 }
 
@@ -50,7 +53,8 @@ function showAdvice(all) {
 const bar = (share) => s("svg", { class: "bar", viewBox: "0 0 100 4", preserveAspectRatio: "none", "aria-hidden": "true" },
   s("rect", { width: 100, height: 4 }), s("rect", { width: Math.min(100, Math.max(0.5, share * 100)), height: 4 }));
 
-function showTotals({ status, shown, listing }) {
+function showTotals({ status, verdict, shown, listing }) {
+  const warnsOf = (...subjects) => verdict.health.notices.some(({ subject, severity }) => subjects.includes(subject) && severity !== "note");
   const tile = (name, title, figure, detail, { isWarning, share } = {}) => h("div", { id: `total-${name}`, class: isWarning ? "tile is-warn" : "tile" },
     h("h2", {}, title), h("b", {}, figure), share === undefined ? null : bar(share), h("p", {}, detail));
   const up = shown.filter(isUp);
@@ -67,10 +71,10 @@ function showTotals({ status, shown, listing }) {
   ];
   const ages = up.flatMap(({ id }) => figures.processes.get(id)?.report?.store_age_ms ?? []);
   const age = Math.min(...ages);
-  const store = ages.length > 0 ? [tile("store", "Store", time(age), "the age of its copy", { isWarning: age >= STORE_AGE_MAX })] : [];
+  const store = ages.length > 0 ? [tile("store", "Store", time(age), "the age of its copy")] : [];
   update(at("totals"), ...(listing.is_game ? game : []),
-    tile("processes", "Processes", number(up.length), [`on ${count(hosts, "host")}`, ...states].join(", "), { isWarning: shown.some((process) => process.state === "stalled" || (!isUp(process) && process.state !== "left")) }),
-    tile("state", "State", size(used), limit ? `${share < 0.01 ? "under 1" : number(Math.floor(share * 100))} % of the ${size(limit)} limit` : "no limit yet", { isWarning: share >= NEARLY_FULL, share }), ...store);
+    tile("processes", "Processes", number(up.length), [`on ${count(hosts, "host")}`, ...states].join(", "), { isWarning: warnsOf("process", "margin") }),
+    tile("state", "State", size(used), limit ? `${share < 0.01 ? "under 1" : number(Math.floor(share * 100))} % of the ${size(limit)} limit` : "no limit yet", { isWarning: warnsOf("state"), share }), ...store);
 }
 
 /** The columns with figures. Each `text` gets a process that is up, its last report and its rates. */
@@ -86,22 +90,28 @@ const COLUMNS = [
   { title: "Version", only: "plain", help: "The version of quorate", text: ({ version, report }) => version || report?.version || "–" },
   { title: "Light nodes", only: "gateway", help: "The light nodes that it serves", text: ({ report }) => number(report?.served) },
   { title: "Gateway", only: "light", help: "The replica that serves it", text: ({ report }, view) => (report?.gateway ? nameOf(view, report.gateway) : "–") },
-  { title: "Role", only: "log", help: "An observer has the whole state, but no vote", text: ({ role }) => role ?? "–" },
+  { title: "Role", only: "replica", help: "The leader and the followers vote. An observer has the whole state, but no vote", text: ({ role }) => role ?? "–" },
   { title: "Lag", only: "log", help: "Log entries that it has yet to apply", text: ({ report }) => number(report && Math.max(report.raft.lag, report.lag_entries)) },
-  { title: "Bound", only: "raft", help: "Keys, fields and members that are deleted when this process ends", text: ({ bound }, view) => (isLight(view.status.node) ? "–" : number(bound)) },
+  { title: "Bound", only: "raft", help: "Keys, fields and members that are deleted when this process ends", text: ({ id }, { status }) => (isLight(status.node) ? "–" : number(status.members.find((member) => member.id === id)?.bound)) },
 ];
 
 /** One row for a process. Each cell has the title of its column, for narrow screens. */
-function row(view, process, columns, isSlow, showsHost) {
-  const { id, state, pid, host, endedAt } = process;
+function row(view, process, columns, showsHost) {
+  const { id, pid, host, ended_ms: endedAt } = process;
+  const [state, isSlow] = view.isStale ? ["unknown", false] : [process.state, process.is_slow];
   const known = figures.processes.get(id);
   const load = state === "stalled" ? undefined : figures.loads.get(id) ?? { rooms: 0, players: 0 };
   const facts = { ...process, report: known?.error ? undefined : known?.report, rates: known?.rates, load };
   const notes = [pid && `pid ${pid}`, showsHost && host !== process.title && host].filter(Boolean).map((note) => h("small", {}, note));
-  const last = [endedAt && `at ${clock(endedAt)}`, at("raft").checked && view.status.voters.includes(id) && "still has a vote"].filter(Boolean).join(", ");
-  const cells = isUp(process) ? columns.map(({ title, text }) => h("td", { class: "number", "data-label": title }, text(facts, view)))
+  const had = figures.loads.get(id);
+  const last = view.isStale ? "" : [
+    endedAt && `at ${clock(endedAt)}`,
+    had && `had ${count(had.players, "player")} in ${count(had.rooms, "room")}`,
+    process.role === "follower" && "still has a vote",
+  ].filter(Boolean).join(", ");
+  const cells = isUp({ state }) ? columns.map(({ title, text }) => h("td", { class: "number", "data-label": title }, text(facts, view)))
     : [h("td", { class: "quiet end", colspan: columns.length }, last)];
-  const mood = hasCrashed(process) || state === "silent" ? "is-bad" : state === "stalled" || isSlow ? "is-warn" : state;
+  const mood = hasCrashed({ state }) || state === "silent" ? "is-bad" : state === "stalled" || isSlow ? "is-warn" : state;
   return h("tr", { class: isUp(process) ? undefined : "is-gone", "data-process": process.name },
     h("td", { class: "name", title: `Node ${id}${process.address ? ` at ${process.address}` : ""}` }, process.title, " ", notes),
     h("td", { class: `state ${mood}` }, icon(isSlow ? "warn" : state), isSlow ? "slow" : STATES[state] ?? state), cells);
@@ -121,10 +131,22 @@ function showTable(id, view, extra, groups) {
   const columns = COLUMNS.filter(({ only }) => !only || wanted[only]);
   const heads = columns.map(({ title, help }) => h("th", { scope: "col", class: "number" }, help ? h("abbr", { title: help }, title) : title));
   const bodies = groups.map(({ name, note, rows, showsHost }) => {
-    const head = h("th", { colspan: columns.length + 2, scope: "rowgroup" }, name, " ", h("span", { class: "quiet" }, note));
-    return h("tbody", {}, h("tr", {}, head), rows.map((process) => row(view, process, columns, process.state === "running" && view.slow.has(process.id), showsHost)));
+    const head = h("th", { colspan: columns.length + 2, scope: "rowgroup" }, name, " ", h("span", { class: "quiet" }, view.isStale ? "" : note));
+    return h("tbody", {}, h("tr", {}, head), rows.map((process) => row(view, process, columns, showsHost)));
   });
   update(at(id).querySelector("table"), h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Process"), h("th", { scope: "col" }, "Status"), heads)), ...bodies);
+}
+
+/** The state of Raft, and what the leader does about the votes. */
+function aboutRaft(view) {
+  const { status, voters_target: target, nodes } = view;
+  const decision = nodes.map((node) => node.report?.manager).filter(Boolean).toSorted((a, b) => b.at_ms - a.at_ms)[0];
+  const [step, ...reason] = decision ? named(decision.decision, view).split(": ") : [];
+  return [
+    `Term ${number(status.raft.term)}, epoch ${status.cluster.epoch}, ${count(status.sessions, "session")}.`,
+    `The cluster has ${count(status.voters.length, "voter")} and aims for ${target}, spread over zones and then over hosts.`,
+    decision && status.node.state === "ready" && `${step === "nothing" ? "The leader plans no change" : `The leader's next step is “${step}”`}: ${reason.join(": ")}.`,
+  ].filter(Boolean).join(" ");
 }
 
 function showProcesses(view) {
@@ -134,7 +156,7 @@ function showProcesses(view) {
   const place = (process) => (hasZones ? (process.zone ? `Zone ${process.zone}` : "No zone") : hostOf(process));
   const groups = [...Map.groupBy(replicas.toSorted(byName), place)].toSorted(([a], [b]) => inOrder(a, b));
   write(at("processes-title"), hasLight ? "Replicas" : "Processes");
-  showTable("processes", view, { log: at("raft").checked, gateway: hasLight }, groups.map(([name, rows]) => ({ name, note: countUp(rows), rows, showsHost: hasZones })));
+  showTable("processes", view, { replica: true, log: at("raft").checked, gateway: hasLight }, groups.map(([name, rows]) => ({ name, note: countUp(rows), rows, showsHost: hasZones })));
   at("votes").hidden = !at("raft").checked;
   write(at("votes"), aboutRaft(view));
   showLightNodes(view);
@@ -143,7 +165,7 @@ function showProcesses(view) {
 /** Shows one page of the light nodes: those in trouble, then the others by host. */
 function showLightNodes(view) {
   const all = view.shown.filter(isLight);
-  const isTroubled = ({ id, state }) => view.slow.has(id) || ["stalled", "silent", "died", "gone"].includes(state);
+  const isTroubled = ({ state, is_slow: isSlow }) => isSlow || ["stalled", "silent", "died", "gone"].includes(state);
   const found = search(all, light.find, isTroubled);
   light.from = Math.max(0, Math.min(light.from, (Math.ceil(found.length / PAGE_ROWS) - 1) * PAGE_ROWS));
   const page = found.slice(light.from, light.from + PAGE_ROWS);
@@ -180,6 +202,7 @@ function showCharts() {
 function showKeys({ status }) {
   const kinds = Object.entries(status.keys).toSorted(([, a], [, b]) => b - a);
   const all = kinds.reduce((sum, [, some]) => sum + some, 0);
+  write(at("data-keys"), `(${count(all, "key")})`);
   show(at("keys").querySelector("dl"), kinds, () =>
     kinds.length === 0 ? [h("dt", { class: "quiet" }, "No keys.")]
       : kinds.flatMap(([kind, some]) => [h("dt", {}, kind), bar(some / all), h("dd", {}, number(some))]));
@@ -206,7 +229,7 @@ async function askHistory({ nodes, status }) {
 }
 
 function showHistory(view) {
-  const isShown = (event) => !isUnsure(event, view.now) && (at("raft").checked || !isRaft(event));
+  const isShown = (event) => at("raft").checked || !isRaft(event);
   const all = view.events.filter(isShown).map(({ at_ms: when, kind, text }) => [when, kind, named(text, view)]);
   const [items, nothing] = at("history").querySelectorAll("ol, p");
   nothing.hidden = all.length > 0;
@@ -243,7 +266,7 @@ function showRooms(listing) {
   };
   const flags = (room) => [room.locked && "locked", room.private && "private"].filter(Boolean).map((word) => h("small", {}, word));
   const group = ({ name, rooms: some, players }) => [[name || "unnamed", "name"], [number(some), "number"], [number(players), "number"]];
-  fill("rooms-list", listing.rooms.map((room) => [[[h("code", {}, room.id), " ", ...flags(room)], "name"], [room.name], [`${number(room.clients)}${room.max ? ` of ${number(room.max)}` : ""}`, "number"], [history.profiles[room.process]?.name ?? room.process]]));
+  fill("rooms-list", listing.rooms.map((room) => [[[h("code", {}, room.id), " ", ...flags(room)], "name"], [room.name, "name"], [`${number(room.clients)}${room.max ? ` of ${number(room.max)}` : ""}`, "number"], [history.profiles[room.process]?.name ?? room.process, "name"]]));
   const obstacle = ({ example, rooms: some, reason }) => [[[h("code", {}, example), some > 1 ? ` and ${number(some - 1)} more` : ""], "name"], [reason, "name"]];
   fill("rooms-obstacles", (listing.obstacles ?? []).map(obstacle));
   fill("rooms-set-aside", (listing.set_aside ?? []).map(({ id, reason }) => obstacle({ example: id, rooms: 1, reason })));
@@ -252,62 +275,41 @@ function showRooms(listing) {
   showPager("rooms", listing.from, listing.rooms.length, listing.found, "No room matches.");
 }
 
-const KINDS = { string: "bytes", list: "elements", set: "members", hash: "fields", zset: "members", stream: "entries" };
-
-/** What a key is, in sentences. */
-function describe({ name, keys, room }) {
-  const all = keys.map(({ database, kind, expires_ms: left, length, bytes, owners }) => {
-    const names = Object.entries(owners).toSorted(([, a], [, b]) => b - a).map(([owner, parts]) => [named(owner, latest), parts]);
-    const bound = names.length === 0 ? "It is not bound to a process."
-      : kind === "string" ? `It is bound to ${names.map(([owner]) => owner).join(", ")}, and is deleted when its owner ends.`
-        : `Parts of it are bound to ${names.slice(0, 10).map(([owner, parts]) => `${owner}: ${number(parts)}`).join(", ")}${names.length > 10 ? ", and others" : ""}. Each part is deleted when its owner ends.`;
-    return {
-      title: `${name}: a ${kind}${database > 0 ? ` in database ${database}` : ""}`,
-      cause: `${length == null ? "" : `${number(length)} ${KINDS[kind] ?? "elements"}, about ${number(bytes)} bytes in memory. `}${left == null ? "It does not expire." : `It expires in ${time(left)}.`}`,
-      remedy: bound,
-    };
-  });
-  if (room) all.push({ title: `${name}: a room`, cause: `It runs in ${named(room, latest)}.` });
-  return all.length > 0 ? all : [{ title: `${name}: no such key`, cause: "No key has this name, and no room has this id." }];
-}
-
-async function findKey(event) {
-  event.preventDefault();
-  const name = at("key").value;
-  const found = at("found");
-  found.hidden = false;
-  try {
-    const all = describe(await ask(`page/key/${encodeURIComponent(name)}`));
-    found.replaceChildren(...all.map((one) => notice({ level: "plain", ...one })));
-  } catch (error) {
-    found.replaceChildren(notice({ level: "bad", title: "The search failed", cause: error.message }));
-  }
-}
-
 async function look() {
-  const ids = latest?.shown.filter((process) => isLight(process) && process.session).map(({ id }) => id) ?? [];
+  const ids = latest?.shown.filter((process) => isLight(process) && process.ended_ms === null).map(({ id }) => id) ?? [];
   const view = await ask(`page/cluster${ids.length > 0 ? `?light=${light.rotation.next(ids, light.visible, light.troubled)}` : ""}`);
   const { status } = view;
   view.events = await askHistory(view);
-  addProfiles(view, history.profiles, view.events);
+  view.profiles = history.profiles;
+  view.shown = processesOf(view);
   // Asked last, so that it has no room of a process whose end the page knows of.
   view.listing = performance.now() < rooms.dueAt ? rooms.listing : await askRooms();
-  // Events have the time of the cluster, which the browser's clock may not have.
-  view.now = view.nodes.find(({ id }) => id === status.node.id).report.at_ms;
   figures.take(view, Date.now());
-  view.slow = new Set(figures.slow().map(({ id }) => id));
-  latest = Object.assign(view, processesOf(view, view.events, (id) => figures.isSilent(id), view.now));
+  latest = view;
   figures.takeRooms(view.listing.processes, view.shown);
   write(at("cluster"), status.cluster.id);
   document.title = `${status.cluster.id} · quorate`;
   write(at("seen"), `Served by ${nameOf(view, status.node.id)}.`);
   showTotals(view);
-  showAdvice(advice(view, figures, rooms.error));
+  const notices = view.verdict.health.notices.map((one) => ({ ...one, title: named(one.title, view), cause: named(one.cause, view) }));
+  const unread = { severity: "note", title: "The rooms cannot be read", cause: `Reason: ${rooms.error}.`, remedy: "The page keeps trying. You can also open the page of a replica." };
+  showAdvice(rooms.error ? [...notices, unread] : notices);
+  document.querySelector("main").classList.remove("is-stale");
   showProcesses(view);
   showHistory(view);
   showCharts();
   showKeys(view);
   showLosses(view);
+}
+
+/** Marks all that the page shows as out of date. */
+function showStale(error) {
+  write(at("live"), "Not updated.");
+  showAdvice([{ severity: "critical", title: "The process that serves this page does not answer", cause: `All that this page shows is out of date. The browser reports: ${error.message}.`, remedy: "The page keeps trying. You can also open the page of another process, or run “quorate status”." }]);
+  document.querySelector("main").classList.add("is-stale");
+  if (!latest) return;
+  latest.isStale = true;
+  showProcesses(latest);
 }
 
 const pause = () => (Date.now() - calmSince < CALM_AFTER ? PAUSE : CALM_PAUSE);
@@ -319,8 +321,7 @@ async function keepLooking() {
         await look();
         write(at("live"), `Updated every ${pause() / 1000} s.`);
       } catch (error) {
-        write(at("live"), "Not updated.");
-        showAdvice([{ level: "bad", title: "The process that serves this page does not answer", cause: `${error.message}. The figures on this page are out of date.`, remedy: "The page keeps trying. You can also open the page of another process, or run “quorate status”." }]);
+        showStale(error);
       }
     }
     await new Promise((resolve) => {
@@ -335,12 +336,13 @@ function turn(by) {
   askRooms();
 }
 
+at("raft").checked = location.hash === RAFT_FRAGMENT;
 at("raft").addEventListener("change", () => {
+  location.replace(at("raft").checked ? RAFT_FRAGMENT : "#");
   if (!latest) return;
   showProcesses(latest);
   showHistory(latest);
 });
-at("find").addEventListener("submit", findKey);
 at("rooms-find").addEventListener("submit", (event) => event.preventDefault());
 at("rooms-text").addEventListener("input", (event) => {
   Object.assign(rooms, { from: 0, find: event.target.value.trim() });

@@ -33,6 +33,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
     let id = NodeId::from_random(0xa1);
     let address = SocketAddr::from(([127, 0, 0, 1], 7370));
     Status {
+        health: crate::node::status::HealthStatus::default(),
         problems: Vec::new(),
         state_bytes: 0,
         state_max_bytes: Some(1 << 30),
@@ -102,6 +103,9 @@ fn member(id: NodeId, address: SocketAddr) -> MemberStatus {
         zone: String::new(),
         version: "1.2.3".to_owned(),
         alive: true,
+        state: crate::node::status::ProcessState::Running,
+        process: "one".to_owned(),
+        pid: Some(41),
         role: Some(Role::Leader),
         session: Some("s5".to_owned()),
         bound: 3,

@@ -65,15 +65,11 @@ async fn page_and_its_data_are_served_to_this_machine() {
         .await;
     let cluster = json(&server, "/page/cluster").await;
     assert_eq!(cluster["nodes"][0]["report"]["name"], "one");
-    assert_eq!(cluster["processes"][node.id().to_string()]["pid"], std::process::id());
+    assert_eq!(cluster["verdict"]["processes"][0]["pid"], std::process::id());
+    assert_eq!(cluster["verdict"]["health"], json(&server, "/status").await["health"]);
     assert_eq!(cluster["status"]["keys"]["string"], 1);
     let rooms = json(&server, "/page/rooms/0/CHESS").await;
     assert_eq!((&rooms["total"], &rooms["rooms"][0]["process"]), (&1.into(), &"one".into()));
-    let lookup = json(&server, "/page/key/a%2Fb%3F").await;
-    let key = &lookup["keys"][0];
-    assert_eq!((&key["kind"], &key["owners"]["one"]), (&"string".into(), &1.into()));
-    assert!(key["expires_ms"].as_i64().unwrap() > 0);
-    assert_eq!(json(&server, "/page/key/r1").await["room"], "one");
     assert!(json(&server, "/page/history").await.is_array());
     node.leave().await;
 }
