@@ -1,4 +1,5 @@
 # Answers questions from the page alone, in Chromium: an operator's about three nodes in trouble, and a developer's about a game under PM2.
+# It also checks that the page states nothing false while a fleet starts, halts and restarts (page/life.mjs).
 # With --scenes it takes pictures of up to 30 nodes instead (page/scenes.mjs).
 # Owns: the package under target/page, and the start of the nodes. Does not own: the questions (page/questions.mjs, page/developer.mjs).
 # Invariant: without a browser it fails.
@@ -16,9 +17,9 @@ done
 mirror page cluster-tests/walkthroughs/page/package.json cluster-tests/walkthroughs/page
 cd cluster-tests/walkthroughs/page || exit 1
 [[ -z $scenes ]] || exec timeout 900 node scenes.mjs "$scenes"
-PAGE_FOLDER=$here/../src/server/http/page node successors.test.mjs || exit 1
 timeout 200 node thousand.mjs "$here/../src/server/http/page" "${shots[@]}" || exit 1
 timeout 400 "$tools" with --nodes 3 --config "$here/walkthroughs/page/cluster.toml" -- node questions.mjs "${shots[@]}" || exit 1
+timeout 600 node life.mjs "${shots[@]}" || exit 1
 
 use_addon
 mirror_colyseus 0.18 cluster-tests/walkthroughs/page

@@ -94,7 +94,7 @@ async function checkClusterPage(room) {
   const page = await browsers[0].newPage();
   await page.goto(`http://${clusterPage}`);
   assert.match(await says(page, "#rooms-kinds", "match"), /match\s+1\s+2/);
-  assert.ok((await page.evaluate(async (id) => (await fetch(`/page/key/${id}`)).json(), room)).room);
+  await says(page, "#rooms-list", room);
   if (pictures) await page.screenshot({ path: join(pictures, "cluster.png"), fullPage: true });
   await page.close();
 }

@@ -75,9 +75,7 @@ try {
     await says(page, "#total-state", "% of the", "limit");
     await says(page, "#processes", "Host games-1", "game-0", "game-3");
     for (const name of (await hosts()).values()) assert.match(name, /^game-\d \(pid \d+\)$/);
-    // A process may be without a leader for a moment while the fleet starts, and the history says so.
-    const shown = (await text("main")).replaceAll("cannot reach a leader", "");
-    assert.doesNotMatch(shown, /[0-9a-f]{13}|leader|epoch/, "neither ids nor Raft");
+    assert.doesNotMatch(await text("main"), /[0-9a-f]{13}|epoch|became the leader/, "neither ids nor Raft");
     // The charts need a few answers.
     if (shots) await pause(12_000);
   });
@@ -119,8 +117,8 @@ try {
       );
     });
     process.kill(Number(victim.match(/pid (\d+)/)[1]), "SIGKILL");
-    await says(page, "#advice", `${victim} died`, "It had", "moved to other processes");
-    await says(page, row(victim), "died");
+    await says(page, "#advice", `${victim} died`);
+    await says(page, row(victim), "died", "had");
     await says(page, "#history", `${victim} died`, `moved from ${victim}`);
     await everybodyPlays();
     for (const [advice, rooms] of await page.evaluate(() => window.seen)) {

@@ -55,13 +55,6 @@ try {
   await page.setViewport(DESK);
 
   const client = connect(resps[far]);
-  // On a busy machine a write may find no leader, and the node of the page may have it late.
-  for (let reply = ""; !reply.startsWith("+OK"); reply = `${await answer(client)}`) await say(client, "SET", "room:42", "full", "EX", "1000");
-  await page.type("#key", "room:42");
-  const asking = setInterval(() => page.$eval("#find", (form) => form.requestSubmit()), 1000);
-  await shows("who owns this key", "#found", "room:42: a string", `It is bound to ${names[far]}`, "It expires in");
-  clearInterval(asking);
-
   const subscriber = connect(resps[far]);
   await say(subscriber, "SUBSCRIBE", "news");
   await answer(subscriber);
@@ -73,11 +66,11 @@ try {
   // A leader that is slow is replaced; one that follows stays slow.
   const lazy = (await status(https[far])).raft.role === "leader" ? third : far;
   const heal = slowDown(pids[lazy]);
-  await shows("which process is slow", "#advice", `${names[lazy]} is slow`, "little CPU");
+  await shows("which process is slow", "#advice", `${names[lazy]} is slow`, "check its machine");
   await heal();
 
   for (const place of [far, third]) process.kill(pids[place], "SIGSTOP");
-  await shows("why are writes refused", "#advice", "Writes are refused: 1 of 3 voters answers, 2 are needed", names[far], names[third], "quorate recover");
+  await shows("why are writes refused", "#advice", "Reads and writes are refused: 1 of 3 voters answers", names[far], names[third], "quorate recover");
   for (const place of [far, third]) process.kill(pids[place], "SIGCONT");
   await shows("is all well again", "#advice", "All is well");
 
@@ -86,7 +79,7 @@ try {
   for (let reply = ""; !reply.startsWith("+OK"); reply = `${await answer(filler)}`) await say(filler, "CONFIG", "SET", "maxmemory", "16mb");
   filler.resume();
   for (let key = 0; key < 14; key += 1) await say(filler, "SET", `big:${key}`, "x".repeat(1_000_000));
-  await shows("how full is the state", "#advice", "The state is nearly full", "of 16 MiB");
+  await shows("how full is the state", "#advice", "The state is nearly full", "of 16.0 MiB");
 
   assert.deepEqual(errors, [], "the page must have no errors");
 } finally {

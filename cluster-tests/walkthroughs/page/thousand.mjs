@@ -16,10 +16,27 @@ const all = Array.from({ length: 1000 }, (_, number) => {
   return { id, copy, profile, member: { id, name: id, host, copy, ...facts } };
 });
 const [dead, stalled, silent] = [all[777], all[555], all[130]];
-stalled.profile.is_stalled = true;
 const living = all.filter((node) => node !== dead);
 const replicas = all.filter(({ copy }) => copy);
 const byId = (nodes, value) => Object.fromEntries(nodes.map((node) => [node.id, value(node)]));
+
+const failures = new Map([
+  [dead, ["died", "died"]],
+  [stalled, ["stalled", "is stalled"]],
+  [silent, ["silent", "does not answer"]],
+]);
+// A replica knows most light nodes only by their ids.
+const verdict = {
+  health: {
+    notices: [...failures].map(([{ id }, [, verb]]) => ({ severity: "warning", title: `${id} ${verb}`, cause: "" })),
+  },
+  processes: all.map((node) => ({
+    ...node.member,
+    ...(node.copy && node.profile),
+    state: failures.get(node)?.[0] ?? "running",
+    ended_ms: node === dead ? started : null,
+  })),
+};
 
 /** Each process answers ten requests a second. */
 function answer(node) {
@@ -50,8 +67,7 @@ const routes = {
       members: living.map(({ member }) => member),
     };
     const nodes = living.filter(({ id, copy }) => copy || asked.includes(id)).map(answer);
-    const processes = byId(living, ({ id, copy, profile }) => ({ name: id, ...(copy && profile), life: "running" }));
-    return { status, voters_target: 3, classes: [1000], nodes, processes };
+    return { status, voters_target: 3, classes: [1000], nodes, verdict };
   },
   history() {
     historyCalls += 1;

@@ -64,6 +64,7 @@ struct Facts<'a> {
     node: &'a NodeStatus,
     processes: &'a [Process],
     complaints: Vec<Complaint>,
+    has_leader: bool,
     voters: usize,
     /// The most voters that the settings allow.
     voters_max: usize,
@@ -110,6 +111,7 @@ pub(super) fn assess(node: &Node, own: &NodeStatus, raft: &quorate_cluster::Stat
         node: own,
         processes: &processes,
         complaints,
+        has_leader: consensus.has_leader(),
         voters: raft.voters.len(),
         voters_max: if may_grow { cluster.voters_max.into() } else { target },
         seeds: node.fleet().listed_seeds(),

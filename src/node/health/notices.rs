@@ -111,7 +111,8 @@ fn about_service(facts: &Facts<'_>) -> Option<Notice> {
     let down: Vec<_> = down.collect();
     let up = facts.voters.saturating_sub(down.len());
     let needed = facts.voters / 2 + 1;
-    let lacks_majority = facts.node.copy && facts.voters > 0 && up < needed;
+    // A new node can hear the leader before gossip has told it of the other voters.
+    let lacks_majority = facts.node.copy && !facts.has_leader && facts.voters > 0 && up < needed;
     let has_problem = facts.complaints.iter().any(|it| it.node == facts.node.id);
     let waiting = if has_problem { Severity::Warning } else { Severity::Note };
     let service = |severity, title, cause| Some(notice(severity, "service", title, cause, ""));

@@ -67,6 +67,7 @@ impl Scene {
             node: &self.node,
             processes: &self.processes,
             complaints: Vec::new(),
+            has_leader: self.node.state == State::Ready,
             voters: self.processes.len(),
             voters_max: 5,
             seeds: (1..=listed).map(seed).collect(),

@@ -229,7 +229,9 @@ async function askHistory({ nodes, status }) {
 }
 
 function showHistory(view) {
-  const isShown = (event) => at("raft").checked || !isRaft(event);
+  // While the node calls a process silent, its end may still turn out to be a clean leave.
+  const isUnsure = ({ kind, node }) => kind === "gone" && view.shown.some(({ id, state, ended_ms: ended }) => id === node && state === "silent" && ended);
+  const isShown = (event) => !isUnsure(event) && (at("raft").checked || !isRaft(event));
   const all = view.events.filter(isShown).map(({ at_ms: when, kind, text }) => [when, kind, named(text, view)]);
   const [items, nothing] = at("history").querySelectorAll("ol, p");
   nothing.hidden = all.length > 0;
