@@ -108,6 +108,7 @@ class Fleet {
       const [, name, how] = event.match(/^(.* \(pid \d+\)) (died|stopped answering|left cleanly)/) ?? [];
       if (name) assert.equal(endOf(name), how === "left cleanly" ? "stopped" : "killed", event);
     }
+    if (!this.hasLostMajority) assert.doesNotMatch(events.join(), /refuses reads and writes/);
     const lost = this.current.filter((it) => it.isSeenDown);
     if (lost.length > 0) assert.ok(!titles.includes("All is well"), `${lost[0].name} is still down`);
     const isHalted = titles.some((title) => title.startsWith(HALT));

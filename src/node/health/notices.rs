@@ -243,7 +243,7 @@ const FAILURES: [(ProcessState, [&str; 2], &str, &str); 3] = [
         ProcessState::Silent,
         ["does not answer", "do not answer"],
         "has ended, is frozen, or cannot be reached from here",
-        "If it stays silent, the leader removes it with its rooms and bound keys.",
+        "Check the process and its network. A cluster with a majority soon removes it, with its rooms and bound keys.",
     ),
 ];
 

@@ -206,6 +206,12 @@ impl History {
         self.entries.lock().iter().any(|it| it.happening.about == about)
     }
 
+    /// Returns `true` if a clean leave of `node` is among the events.
+    pub(super) fn has_leave(&self, node: NodeId) -> bool {
+        let node = Some(node.to_string());
+        self.entries.lock().iter().any(|it| it.happening.kind == Kind::Left && it.node == node)
+    }
+
     /// Returns `true` if an event with this key was recorded within the last second.
     pub(crate) fn contains_recent(&self, about: &str) -> bool {
         let since = self.clock.now().as_millis().saturating_sub(1_000);

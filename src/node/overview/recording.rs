@@ -5,16 +5,18 @@
 //! lists. A node without a copy of the state records only what the replicas cannot see.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_base::ids::{FormationId, NodeId, SessionId};
 use quorate_base::ordered::OrdMap;
-use quorate_base::time::Clock;
+use quorate_base::time::{Clock, timeouts};
 use quorate_cluster::{Consensus, SessionPeer, SessionPeers};
 use quorate_data::keyspace::FAILURES_MAX;
 use quorate_net::gossip::{Membership, State, View};
+use tokio::time::Instant;
 
 use super::history::{History, Identity, Kind};
 use super::moves::Move;
@@ -56,6 +58,9 @@ pub(in crate::node) struct Recorder {
     /// The name of the process behind each session. A node with a data folder keeps its id, so
     /// gossip may already describe its next process when the session ends.
     names: Mutex<OrdMap<SessionId, String>>,
+    ready_at: OnceLock<Instant>,
+    /// Whether the last halt is among the events, so that its end belongs there too.
+    has_open_halt: AtomicBool,
 }
 
 impl Recorder {
@@ -66,6 +71,8 @@ impl Recorder {
             consensus: handles.consensus.clone(),
             membership: Arc::clone(&handles.membership),
             names: Mutex::default(),
+            ready_at: OnceLock::new(),
+            has_open_halt: AtomicBool::new(false),
         }
     }
 
@@ -75,6 +82,7 @@ impl Recorder {
 
     /// Records joins and exits whenever this node has a copy.
     pub(super) async fn run(&self) {
+        self.ready_at.get_or_init(Instant::now);
         let mut light = self.consensus.watch_light();
         let mut sessions = self.consensus.sessions();
         let mut views = self.membership.changes();
@@ -186,11 +194,18 @@ impl Recorder {
             }
             // A newly elected leader looks halted until its first acks arrive.
             Event::Halted if self.history.contains_recent(&format!("leader {}", self.id)) => {}
+            // So does a new node, until it has first renewed its session.
+            Event::Halted
+                if self
+                    .ready_at
+                    .get()
+                    .is_none_or(|at| at.elapsed() < timeouts::RESPONSE_TIMEOUT) => {}
             Event::Halted => {
+                self.has_open_halt.store(true, Ordering::Relaxed);
                 let text = format!("{} has no leader, and refuses reads and writes", own_name());
                 self.history.record(Kind::Trouble, halted_key, text);
             }
-            Event::Resumed if !self.history.contains(&halted_key) => {}
+            Event::Resumed if !self.has_open_halt.swap(false, Ordering::Relaxed) => {}
             Event::Resumed => trouble(format!("{} has a leader again, and serves", own_name())),
             Event::SessionLost { .. } => {
                 trouble(format!("{} stalled or was cut off, and lost its session", own_name()));
@@ -278,7 +293,9 @@ impl Recorder {
             if is_same_process(peer) || self.history.contains(&session_end_key(*session)) {
                 continue;
             }
-            let kind = if self.consensus.has_left(peer.node) { Kind::Left } else { Kind::Gone };
+            // A node with a data folder keeps its id, so the announcement may be its predecessor's.
+            let has_left = self.consensus.has_left(peer.node) && !self.history.has_leave(peer.node);
+            let kind = if has_left { Kind::Left } else { Kind::Gone };
             self.record_process(*session, peer, kind);
         }
         for (session, peer) in begun {
