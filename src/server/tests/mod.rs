@@ -30,7 +30,7 @@ enum Class {
 }
 
 /// Each route, with its status for a caller who is admitted.
-const ROUTES: [(&str, Class, u16); 18] = [
+const ROUTES: [(&str, Class, u16); 17] = [
     ("GET /healthz", Class::Health, 200),
     ("GET /readyz", Class::Health, 200),
     ("GET /status", Class::Status, 200),
