@@ -165,7 +165,7 @@ fn halt_remedy(facts: &Facts<'_>) -> String {
             "Restart the missing nodes with their data folders, until a majority is back.".to_owned()
         }
         Fallback::Wait => {
-            "Start a process on each missing machine. Leave the survivors running, because they hold the state.".to_owned()
+            "Bring the missing processes back, or start one on each of their machines. Leave the survivors running, because they hold the state.".to_owned()
         }
     }
 }

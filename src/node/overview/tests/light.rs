@@ -103,7 +103,8 @@ async fn the_page_of_a_light_node_shows_rooms_keys_and_all_reports() {
     let verdict = json!(crate::node::overview::page_health(&light).await);
     let id = voters[0].id().to_string();
     let row = verdict["processes"].as_array().unwrap().iter().find(|it| it["id"] == id).unwrap();
-    assert_eq!((&row["name"], &row["pid"]), (&json!("node-1"), &json!(std::process::id())));
+    assert_eq!(row["name"], "node-1");
+    assert_eq!(row["version"], env!("CARGO_PKG_VERSION"), "only the gateway has that from gossip");
 }
 
 #[tokio::test(start_paused = true)]
