@@ -21,6 +21,7 @@
 // | `monitoring` | building the status, measurements, and the operator's requests |
 // | `traffic` | the commands of all interfaces: their counts, `MONITOR` and `SLOWLOG` |
 // | `browse` | the keys by prefix, and a value in pages, for the operator |
+// | `health` | the verdict on the cluster, and the state of each process, for the page, the commands and the alerts |
 // | `fleet` | seeds and their DNS names, when a node bootstraps, network problems, merging keys after a split |
 // | `follow` | the snapshot and changes of a followed key, from this node's copy or its gateway |
 // | `hosting` | the health check, the grace period, the warning about the next deploy, and a game that goes out of service |
@@ -53,6 +54,7 @@ mod fleet;
 pub(crate) mod follow;
 pub(crate) mod game_rooms;
 mod handles;
+mod health;
 mod hosting;
 pub(crate) mod lifetime;
 pub(crate) mod listings;
@@ -98,6 +100,7 @@ pub(crate) use self::fleet::{Hosting, Machine};
 use self::game_rooms::deferred::DeferredCounts;
 use self::game_rooms::rooms::RoomIndex;
 use self::handles::Handles;
+use self::health::HealthWatch;
 pub use self::hosting::Health;
 #[doc(hidden)]
 pub use self::hosting::{DeploySetup, ServerState, Stance, grace_period, hold_start};
@@ -194,6 +197,7 @@ struct Inner {
     events: Arc<EventBus>,
     recorder: Arc<Recorder>,
     overview: Arc<Overview>,
+    health: HealthWatch,
     readiness: Arc<Readiness>,
 
     // Starting and stopping.
