@@ -20,6 +20,7 @@ cd cluster-tests/walkthroughs/page || exit 1
 timeout 200 node thousand.mjs "$here/../src/server/http/page" "${shots[@]}" || exit 1
 timeout 400 "$tools" with --nodes 3 --config "$here/walkthroughs/page/cluster.toml" -- node questions.mjs "${shots[@]}" || exit 1
 timeout 600 node life.mjs "${shots[@]}" || exit 1
+timeout 200 node data.mjs "${shots[@]}" || exit 1
 
 use_addon
 mirror_colyseus 0.18 cluster-tests/walkthroughs/page

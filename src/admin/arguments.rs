@@ -98,7 +98,8 @@ pub enum Command {
     /// The command does not join the cluster. It uses the UDP port that the next process on this
     /// machine would get, and so tests the same firewall rule. It exits with code 1 if a check
     /// fails. A seed on which no node runs yet counts as a failure, and so do seeds that are in
-    /// different clusters.
+    /// different clusters. It then prints the verdict on the cluster's health, and fails if that is
+    /// critical.
     ///
     /// If the fleet has a store, the first line is about that. The command writes, reads, lists and
     /// deletes a test object, and checks that conditional writes work. For a new store, the line
@@ -112,9 +113,9 @@ pub enum Command {
     Doctor(Doctor),
     /// Show members, voters, leader, sessions and lag of a running cluster.
     ///
-    /// It also shows current problems, and the cluster's last decision on who votes. It needs
-    /// neither a leader nor an HTTP port. This is the view of one node; only the leader's says when
-    /// the feature level will rise, so ask that one with `--json --node ID`.
+    /// It begins with the verdict on the cluster's health, and has the last decision on who votes.
+    /// It needs neither a leader nor an HTTP port. This is the view of one node; only the leader's
+    /// says when the feature level will rise, so ask that one with `--json --node ID`.
     #[command(after_help = NODE_SELECTION_HELP)]
     Status(Status),
     /// Run Redis commands on the cluster, and print the replies as redis-cli does.
@@ -358,7 +359,9 @@ pub struct Status {
     /// `members[].copy` are false, and `node.gateway` is the id of its gateway, which is null on
     /// other nodes. `counts` has `members`, `alive`, `replicas`, `replicas_alive`, `light`, and
     /// `served`, the number of light nodes whose gateway this node is. On a replica,
-    /// `store.copy_age_ms` is the age of the copy in the store.
+    /// `store.copy_age_ms` is the age of the copy in the store. `health` has the `severity` and the
+    /// `notices` of the verdict. `members[].state` tells a process that has `left` from one that has
+    /// `died` or is `gone`.
     ///
     /// Unless the node is asked through its HTTP port, `set_aside` has the `id` and `reason` of up
     /// to 25 rooms that are set aside because they have brought a process down, if there are any.

@@ -13,14 +13,12 @@ use super::arguments::Status;
 use super::connection::Connection;
 use super::fleet::{NodePreference, is_light};
 use super::target::Environment;
-use super::{Failure, answer, plain};
+use super::{CLEAR_SCREEN, Failure, answer, plain};
 use crate::node::monitoring::operator::Request;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Above this many light nodes, the table has a row for each host. It is also the most such rows.
 const LIGHT_ROWS_MAX: usize = 20;
-/// ANSI sequence that moves the cursor to the top left and clears the screen.
-const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
 pub(super) fn status(arguments: &Status) -> Result<String, Failure> {
     let (response, _) = ask(connect(arguments)?, arguments)?;
@@ -59,7 +57,8 @@ fn connect(arguments: &Status) -> Result<Connection, Failure> {
 /// its gateway is asked instead, unless the user has chosen the node.
 fn ask(connection: Connection, arguments: &Status) -> Result<(Value, Connection), Failure> {
     let status = connection.json(Request::Status)?;
-    let is_free = matches!(connection, Connection::Fleet(_)) && arguments.choice.node.is_none();
+    let is_free =
+        matches!(connection, Connection::Fleet(_)) && arguments.choice.fleet.node.is_none();
     if let Some(gateway) = status["node"]["gateway"].as_str().filter(|_| is_free)
         && let Ok(other) = Connection::open(
             &arguments.choice,

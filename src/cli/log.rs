@@ -22,6 +22,7 @@ pub(crate) fn run_logged(level: &str, command: impl FnOnce() -> Result<(), Failu
     let (text, code) = match failure {
         Failure::Usage(text) => (text, 2),
         Failure::Fatal(text) => (text, 1),
+        Failure::Reported => return 1,
     };
     tracing::error!("{text}");
     code

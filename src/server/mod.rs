@@ -10,6 +10,7 @@
 //! | `resp/commands` | the commands that the Redis port answers without the keyspace |
 //! | `http` | the status page, health, status, metrics |
 //! | `http/page` | the status page: its files, its data, and who may see it |
+//! | `http/data` | the page that shows the keys and their values |
 //!
 //! | where is | place |
 //! |---|---|

@@ -28,6 +28,9 @@ const LATE_POLLS: u32 = 4;
 const REFUSAL_WAIT: Duration = timeouts::RESPONSE_TIMEOUT;
 const PROBLEMS_MAX: usize = 32;
 const SPLIT_PREFIX: &str = "a split";
+const WAIT_PREFIX: &str = "a wait";
+/// For this long after its start, a node may wait for its peers or for a lease without a warning.
+const USUAL_WAIT: Duration = GRACE_PERIOD.saturating_mul(2);
 
 /// The node's problems. `active` maps each subject to its message and the time it was last logged.
 #[derive(Debug, Default)]
@@ -297,7 +300,7 @@ pub(super) async fn run(fleet: &Fleet) {
             fleet.consensus.wait_reason().or_else(|| fleet.problems.bootstrap.lock().clone());
         // Most waits at startup are brief, so report only those that span two polls.
         let has_lasted = std::mem::replace(&mut last_wait, wait.clone()).is_some();
-        let wait = wait.filter(|_| has_lasted).map(|text| (format!("a wait: {text}"), text));
+        let wait = wait.filter(|_| has_lasted).map(|text| (format!("{WAIT_PREFIX}: {text}"), text));
         let detected = splits
             .chain(wait)
             .chain(load_problem(fleet, &mut late_polls))
@@ -308,6 +311,7 @@ pub(super) async fn run(fleet: &Fleet) {
             .chain(link_problems(fleet, &mut down_since))
             .chain(seed_problems(fleet));
         let is_starting = fleet.life.is_before_ready();
+        let now = Instant::now();
         let mut active = fleet.problems.active.lock();
         let before = std::mem::take(&mut *active);
         for (subject, text) in detected.take(PROBLEMS_MAX) {
@@ -315,16 +319,19 @@ pub(super) async fn run(fleet: &Fleet) {
                 continue;
             }
             let is_split = subject.starts_with(SPLIT_PREFIX);
+            let is_usual = |at| subject.starts_with(WAIT_PREFIX) && at < fleet.started + USUAL_WAIT;
             let is_recent = |at: &Instant| {
-                !(is_split || is_starting) || at.elapsed() < timeouts::WARNING_INTERVAL
+                is_usual(*at) == is_usual(now)
+                    && (!(is_split || is_starting) || at.elapsed() < timeouts::WARNING_INTERVAL)
             };
             let logged_at = before.get(&subject).map(|(_, at)| *at).filter(is_recent);
             match logged_at {
                 None if is_split => tracing::error!("{text}"),
+                None if is_usual(now) => tracing::info!("{text}"),
                 None => tracing::warn!("{text}"),
                 Some(_) => {}
             }
-            active.insert(subject, (text, logged_at.unwrap_or_else(Instant::now)));
+            active.insert(subject, (text, logged_at.unwrap_or(now)));
         }
     }
 }

@@ -181,7 +181,7 @@ fn about_size(facts: &Facts<'_>) -> Option<Notice> {
     let title = format!("The state is {word}: {} of {}", ByteSize(usage.used), ByteSize(limit));
     let cause = "At the limit, writes that add data fail with OOM, because no key can be evicted.";
     let remedy =
-        "Delete keys, or raise cluster.state_max. The log says what takes the most memory.";
+        "Delete keys, or raise cluster.state_max. `quorate keys` shows what takes the most memory.";
     Some(notice(severity, "state", title, cause.to_owned(), remedy))
 }
 

@@ -31,7 +31,8 @@ use tokio::time::timeout;
 use crate::node::Node;
 use crate::node::browse;
 use crate::node::browse::prefixes::ListKeys;
-use crate::node::overview::{Call, call_replica, gather_processes};
+use crate::node::overview::process::describe_this_process;
+use crate::node::overview::{Call, call_replica};
 use crate::node::traffic::monitor::Monitor;
 
 /// The byte-stream service that every node listens on.
@@ -227,8 +228,7 @@ async fn list_keys(node: &Node, mut stream: ByteStream) -> io::Result<()> {
 
 /// Sends the lines of `monitor` until the operator goes away. One that does not read loses lines.
 async fn send_commands(node: &Node, monitor: &Monitor, mut stream: ByteStream) -> io::Result<()> {
-    let name = gather_processes(node).await.remove(&node.id().to_string()).map(|it| it.name);
-    let mut lines = name.unwrap_or_else(|| node.id().to_string()) + "\n";
+    let mut lines = describe_this_process(node.config()) + "\n";
     loop {
         while lines.len() < RELAYED_CHUNK_BYTES
             && let Some(line) = monitor.try_next()

@@ -6,7 +6,7 @@
 //! ```text
 //! page ──► reports ──────────────► each replica, and some of the light nodes
 //!      ──► events and profiles ──► each replica ◄── updates ── its light nodes
-//!      ──► rooms and keys ───────► this node's copy, or its gateway's
+//!      ──► rooms ────────────────► this node's copy, or its gateway's
 //! ```
 //!
 //! No timer runs while nobody looks. Invariants: replies are bounded in size and time, and a node
@@ -16,7 +16,6 @@
 //! Prometheus can keep that history from the metrics.
 
 mod history;
-mod key;
 mod light_updates;
 mod moves;
 pub(super) mod owners;

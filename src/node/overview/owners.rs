@@ -7,8 +7,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_base::ids::NodeId;
 use quorate_base::ordered::OrdMap;
-use quorate_cluster::{Consensus, SessionPeers};
+use quorate_cluster::Consensus;
 use quorate_data::keyspace::Owner;
+
+use super::process::processes;
+use crate::node::peers::members::Members;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementOwner {
@@ -17,44 +20,31 @@ pub(crate) struct ElementOwner {
     pub(crate) is_client: bool,
 }
 
-fn owner_name(sessions: &SessionPeers, owner: Owner) -> String {
-    let session = owner.session;
-    let peer = sessions.get(&session);
-    let name = peer.map_or_else(|| session.to_string(), |peer| peer.placement.name.clone());
-    if owner.client == 0 { name } else { format!("a client of {name}") }
-}
-
 /// Counts the bound parts of a key (itself, fields or members) by owner name.
 pub(in crate::node) fn of_key(
     consensus: &Consensus,
+    members: &Members,
     database: u8,
     key: &[u8],
 ) -> BTreeMap<String, usize> {
     let sessions = consensus.sessions().borrow().clone();
+    let processes = processes(members);
+    let name_of = |Owner { session, client }: Owner| {
+        let process = sessions.get(&session).and_then(|peer| processes.get(&peer.node));
+        let name = process.map_or_else(|| session.to_string(), |it| it.name.clone());
+        if client == 0 { name } else { format!("a client of {name}") }
+    };
     let mut counts = BTreeMap::new();
     for (_, owners) in consensus.owners(database, key) {
         for owner in owners {
-            let count: &mut usize = counts.entry(owner_name(&sessions, owner)).or_default();
+            let count: &mut usize = counts.entry(name_of(owner)).or_default();
             *count = count.saturating_add(1);
         }
     }
     counts
 }
 
-/// Returns the owner name of each bound field or member of a key.
-pub(in crate::node) fn names_of_elements(
-    consensus: &Consensus,
-    database: u8,
-    key: &[u8],
-) -> BTreeMap<Bytes, String> {
-    let sessions = consensus.sessions().borrow().clone();
-    let owners = consensus.owners(database, key).into_iter();
-    let named = owners
-        .filter_map(|(element, owners)| Some((element?, owner_name(&sessions, *owners.first()?))));
-    named.collect()
-}
-
-/// Like [`names_of_elements`], but with node ids, since names need not be unique.
+/// Returns the owner of each bound field or member of a key.
 pub(super) fn of_elements(
     consensus: &Consensus,
     database: u8,

@@ -11,6 +11,7 @@ use quorate_base::ordered::OrdMap;
 use quorate_base::variables;
 use quorate_net::gossip::{Member, State};
 
+use crate::node::Config;
 use crate::node::peers::members::{MemberRecord, Members};
 pub(super) use crate::node::status::ProcessState;
 
@@ -42,6 +43,15 @@ fn title(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
 
 pub(in crate::node) fn pid(member: &Member) -> Option<u32> {
     member.facts.others.get(PID_FACT)?.parse().ok()
+}
+
+/// Returns this process's name, host and PID, which tell it from all others in the fleet.
+pub(in crate::node) fn describe_this_process(config: &Config) -> String {
+    let name = config.node.name.as_ref().map(ToString::to_string);
+    let host = config.node.host.as_ref().map(ToString::to_string);
+    let mut parts = Vec::from_iter(name.or_else(|| title(variables::text)).into_iter().chain(host));
+    parts.dedup();
+    format!("{} (pid {})", parts.join(" on "), std::process::id()).trim_start().to_owned()
 }
 
 /// Returns the configured name, or else the PM2, pod or host name with the PID.

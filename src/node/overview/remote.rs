@@ -15,7 +15,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{Instant, timeout};
 
 use super::light_updates::LightUpdate;
-use super::{key, rooms};
+use super::rooms;
 use crate::node::calls::queries::Query;
 use crate::node::{Error, Node, health};
 
@@ -26,8 +26,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) enum Call {
     /// One page of the rooms that match `find`.
     Rooms { from: usize, find: String },
-    /// The keys and the room with this name.
-    Key(String),
     /// The verdict on the cluster, and the state of each process.
     Health,
     #[serde(rename = "News")]
@@ -46,7 +44,6 @@ impl Query for PageQuery {
     async fn run(&self, node: &Node, _: Instant) -> Result<Self::Answer, Error> {
         let json = match serde_json::from_str(&self.0) {
             Ok(Call::Rooms { from, find }) => to_string(&rooms::search(node, from, find).await?),
-            Ok(Call::Key(name)) => to_string(&key::look_up(node, name).await),
             Ok(Call::Health) => to_string(&health::for_page(node)),
             Ok(Call::SetAside) => to_string(&rooms::set_aside(node).await),
             Ok(Call::LightUpdate(update)) => {

@@ -181,19 +181,6 @@ pub(crate) fn listings(node: &Node) -> Vec<(u8, Bytes)> {
     keys
 }
 
-/// Returns the name of the live process that hosts `room`, if any.
-pub(super) fn process_of(node: &Node, room: &[u8]) -> Option<String> {
-    let listings = listings(node);
-    let owners = Owners::read(node, &listings);
-    // The field of a Rust room is `KIND/ID`.
-    let suffix = [b"/".as_slice(), room].concat();
-    let mut rows =
-        listings.iter().flat_map(|(database, key)| node.owners_of_elements(*database, key));
-    let is_match =
-        |field: &[u8]| (field == room || field.ends_with(&suffix)) && !owners.is_gone(field);
-    rows.find(|(field, _)| is_match(field)).map(|(_, process)| process)
-}
-
 fn whole_hash(key: &'static [u8]) -> Request {
     whole_hash_in((0, Bytes::from_static(key)))
 }

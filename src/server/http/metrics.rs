@@ -15,6 +15,7 @@ use crate::node::monitoring::system;
 use crate::node::status::{
     MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
 };
+use crate::node::traffic::counts;
 
 pub(super) fn render(status: &Status) -> String {
     let mut out = String::with_capacity(2_048);
@@ -83,6 +84,17 @@ pub(super) fn rooms(census: &Census) -> String {
     gauges("quorate_rooms", "Rooms in the whole cluster, by type.", |it| it.rooms);
     let help = "Players and reserved seats in the whole cluster, by the type of their room.";
     gauges("quorate_players", help, |it| it.players);
+    out
+}
+
+/// Returns the number of calls of each command that has been used on this node.
+pub(super) fn commands(counts: &counts::Counts) -> String {
+    let mut out = String::new();
+    let name = "quorate_commands_total";
+    header(&mut out, "counter", name, "Commands of this node's game and clients, through any API.");
+    for (command, stats) in counts.used() {
+        sample(&mut out, &format!("{name}{{command=\"{command}\"}}"), stats.calls.get());
+    }
     out
 }
 

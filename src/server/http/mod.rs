@@ -64,6 +64,7 @@ use self::token::Token;
 use crate::node::Node;
 use crate::node::game_rooms::census::{self, Census};
 use crate::node::status::{self, NodeStatus, Status};
+use crate::node::traffic::counts::Counts;
 use crate::server::migration::Bridge;
 
 /// The status of a node, or of a mock in tests. No method blocks.
@@ -73,6 +74,10 @@ trait StatusSource: Send + Sync {
 
     fn is_game_starting(&self) -> bool {
         false
+    }
+
+    fn commands(&self) -> Option<&Counts> {
+        None
     }
 
     fn census(&self) -> BoxFuture<'_, Census> {
@@ -91,6 +96,10 @@ impl StatusSource for Node {
 
     fn is_game_starting(&self) -> bool {
         self.is_game_starting()
+    }
+
+    fn commands(&self) -> Option<&Counts> {
+        Some(&self.traffic().counts)
     }
 
     fn census(&self) -> BoxFuture<'_, Census> {
@@ -260,5 +269,6 @@ async fn status_json(State(source): State<Arc<dyn StatusSource>>) -> Response {
 async fn metrics_text(State(source): State<Arc<dyn StatusSource>>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let rooms = metrics::rooms(&source.census().await);
-    (kind, metrics::render(&source.status_of(false)) + &rooms).into_response()
+    let commands = source.commands().map(metrics::commands).unwrap_or_default();
+    (kind, metrics::render(&source.status_of(false)) + &rooms + &commands).into_response()
 }

@@ -30,7 +30,7 @@ enum Class {
 }
 
 /// Each route, with its status for a caller who is admitted.
-const ROUTES: [(&str, Class, u16); 17] = [
+const ROUTES: [(&str, Class, u16); 21] = [
     ("GET /healthz", Class::Health, 200),
     ("GET /readyz", Class::Health, 200),
     ("GET /status", Class::Status, 200),
@@ -41,6 +41,10 @@ const ROUTES: [(&str, Class, u16); 17] = [
     ("GET /page/history", Class::Page, 200),
     ("GET /page/rooms/0", Class::Page, 200),
     ("GET /page/rooms/0/page.js", Class::Page, 200),
+    ("GET /data", Class::Page, 200),
+    ("GET /data/keys", Class::Page, 200),
+    ("GET /data/key", Class::Page, 200),
+    ("GET /value", Class::Operator, 200),
     ("GET /backup", Class::Operator, 200),
     ("HEAD /backup", Class::Operator, 200),
     ("GET /backup?format=rdb", Class::Operator, 200),

@@ -98,6 +98,8 @@ fn the_monitor_names_each_process_and_its_end_frees_the_nodes() {
     with_two_nodes(async |fleet, nodes| {
         let shown = RefCell::new(Vec::new());
         let show = |process: &str, lines: &str| {
+            assert!(process.ends_with(&format!(" (pid {})", std::process::id())), "{process}");
+            let process = process.split(' ').next().unwrap();
             let command = |line: &str| format!("{process} {}", line.split_once(' ').unwrap().1);
             shown.borrow_mut().extend(lines.lines().map(command));
             Ok(())

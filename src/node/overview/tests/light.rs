@@ -90,14 +90,12 @@ async fn status_and_wait_tell_light_nodes_from_replicas() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_page_of_a_light_node_shows_rooms_keys_and_all_reports() {
+async fn the_page_of_a_light_node_shows_rooms_and_all_reports() {
     let network = MemoryNetwork::new(1);
     let (voters, [light, other]) = fleet(&network).await;
     other.bound().command(command(r#"HSET roomcaches r1 {"roomId":"r1"}"#)).await.unwrap();
     let rooms = Call::Rooms { from: 0, find: "node-5".to_owned() };
     wait_for(async || call(&light, &rooms).await, |it| it["rooms"][0]["process"] == "node-5").await;
-    let key = call(&light, &Call::Key("roomcaches".to_owned())).await;
-    assert_eq!(key["keys"][0]["owners"]["node-5"], 1);
     let are_ready = |all: &Value| (0..5).all(|index| all[index][1]["state"] == "ready");
     wait_for(async || json!(reports(&light).await), are_ready).await;
     let verdict = json!(crate::node::overview::page_health(&light).await);

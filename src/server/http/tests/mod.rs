@@ -257,7 +257,7 @@ fn all_metrics() -> String {
     store.copy_age_ms = Some(1);
     let census = Census::from_iter([("duel".to_owned(), Count::default())]);
     let status = Status { store: Some(store), ..status(State::Ready, None) };
-    metrics::render(&status) + &metrics::rooms(&census)
+    metrics::render(&status) + &metrics::rooms(&census) + &metrics::commands(&Default::default())
 }
 
 #[test]
