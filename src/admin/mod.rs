@@ -152,10 +152,12 @@ pub fn answer(text: &str) -> Result<(), Failure> {
 
 fn answer_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {
         // A reader such as `head` has all that it wants.
-        io::ErrorKind::BrokenPipe => Failure::Reported,
-        _kind => Failure::Fatal(format!("cannot write to standard output: {error}")),
+        if error.kind() == io::ErrorKind::BrokenPipe {
+            return Failure::Reported;
+        }
+        Failure::Fatal(format!("cannot write to standard output: {error}"))
     })
 }
 

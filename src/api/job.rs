@@ -57,7 +57,7 @@ impl Job {
         let mut batch = node.traffic().begin();
         self.add_to(&mut batch);
         // The wait of a blocking command does not make it slow.
-        let _timed = Some(batch).filter(|_| !self.is_blocking());
+        let _timed = (!self.is_blocking()).then_some(batch);
         if self.is_local() && !self.is_blocking() {
             let mut replies = node.read(&[self.request], Consistency::Local).await?;
             return Ok((replies.pop().ok_or(node::Error::Stopped)?, None));

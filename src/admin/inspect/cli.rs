@@ -61,10 +61,8 @@ impl Cli {
             if words.is_empty() {
                 return connection.run_lines(style).await;
             }
-            match connection.run(&words, style).await? {
-                Value::Error(_) => Err(Failure::Reported),
-                _reply => Ok(()),
-            }
+            let is_error = matches!(connection.run(&words, style).await?, Value::Error(_));
+            if is_error { Err(Failure::Reported) } else { Ok(()) }
         })
     }
 

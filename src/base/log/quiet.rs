@@ -49,7 +49,6 @@ impl Quiet {
     }
 
     /// Runs `work` under this subscriber.
-    #[must_use]
     pub fn around<'a, T: 'a>(&self, work: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
         match &self.0 {
             Some(dispatch) => Box::pin(work.with_subscriber(dispatch.clone())),

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_base::time::Timestamp;
 use quorate_data::command::Level;
 use quorate_data::command::settings::{Setting, Settings};
@@ -312,5 +313,12 @@ impl Node {
     #[must_use]
     pub(crate) fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
         owners::of_key(self.consensus(), self.members(), database, key)
+    }
+
+    /// Returns the owner name of each bound field or member of a key.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn owners_of_elements(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, String> {
+        owners::names_of_elements(self.consensus(), database, key)
     }
 }

@@ -502,11 +502,8 @@ async fn submit(node: &Node, command: ClaimCommand) -> Result<Reply, ClaimError>
 
 /// Reports a call on a claim to the node's monitors and counters, without the saved state.
 fn observe(node: &Node, command: &ClaimCommand) -> Option<TimedBatch> {
-    let kind = match command {
-        ClaimCommand::Take { .. } => counts::CLAIM,
-        _ if command.ends_claim() => counts::RELEASE,
-        _ => counts::SAVE,
-    };
+    let of_holder = if command.ends_claim() { counts::RELEASE } else { counts::SAVE };
+    let kind = if matches!(command, ClaimCommand::Take { .. }) { counts::CLAIM } else { of_holder };
     let words = [kind.into(), command.name()?.clone()];
     let mut batch = node.traffic().begin();
     batch.add(0, &words);

@@ -134,6 +134,7 @@ async fn bound_keys_are_listed_with_their_owner() {
     assert!(two.owners_of_key(0, b"free").is_empty() && two.owners_of_key(1, b"mine").is_empty());
     let rooms = two.owners_of_key(0, b"rooms").into_iter().collect::<Vec<_>>();
     assert_eq!(rooms, [("node-1".to_owned(), 2), ("node-2".to_owned(), 1)]);
+    assert_eq!(two.owners_of_elements(0, b"rooms")[&b"c"[..]], "node-2");
     let kinds = two.status().keys.into_iter().collect::<Vec<_>>();
     assert_eq!(kinds, [("hash", 1), ("string", 2)]);
 }
