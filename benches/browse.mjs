@@ -86,11 +86,18 @@ async function measure(keys) {
   await game.kill();
   console.log(`${keys} keys; ms, the median of ${ROUNDS} rounds and the worst`);
   /** @param {string} name @param {number[]} values */
-  const print = (name, values) => console.log(`| ${name} | ${median(values).toFixed(1)} | ${Math.max(...values).toFixed(1)} |`);
+  const print = (name, values) =>
+    console.log(`| ${name} | ${median(values).toFixed(1)} | ${Math.max(...values).toFixed(1)} |`);
   views.forEach(([name], at) => print(name, times[at]));
   for (const side of /** @type {const} */ (["browsed", "quiet"])) {
-    print(`longest delay of the event loop, ${side}`, rounds.map((it) => it[side].longestDelay));
-    print(`longest read and write, ${side}`, rounds.map((it) => it[side].longestCall));
+    print(
+      `longest delay of the event loop, ${side}`,
+      rounds.map((it) => it[side].longestDelay),
+    );
+    print(
+      `longest read and write, ${side}`,
+      rounds.map((it) => it[side].longestCall),
+    );
   }
 }
 

@@ -81,7 +81,9 @@ async function listingView(place, signal) {
       h("td", { class: "type" }, kind ?? "mixed"),
       [String(db), keys.toLocaleString("en"), size(bytes)].map((text) => h("td", { class: "number" }, text)),
     );
-  const heads = ["Name", "Type", "DB", "Keys", "Size"].map((text, at) => h("th", { scope: "col", class: at > 1 && "number" }, text));
+  const heads = ["Name", "Type", "DB", "Keys", "Size"].map((text, at) =>
+    h("th", { scope: "col", class: at > 1 && "number" }, text),
+  );
   const from = Number(place.get("from"));
   const end = from + listing.rows.length;
   const here = Object.fromEntries(place);
@@ -103,7 +105,8 @@ function describe({ kind, length, bytes, expires_ms: expiresMs, owners }, databa
   const [, one, many] = TYPES[kind];
   const seconds = (expiresMs ?? 0) / 1000;
   const [unit, factor] = TIME_UNITS.find(([, factor]) => seconds >= 2 * factor) ?? ["second", 1];
-  const expiry = expiresMs === null ? "does not expire" : `expires in ${count(Math.round(seconds / factor), unit, `${unit}s`)}`;
+  const expiry =
+    expiresMs === null ? "does not expire" : `expires in ${count(Math.round(seconds / factor), unit, `${unit}s`)}`;
   const names = Object.keys(owners).join(", ");
   const bound = names ? ` It has state that is bound to ${names}.` : "";
   return `A ${kind} of ${count(length ?? 0, one, many)} in database ${database}. It takes about ${size(bytes ?? 0)}, and ${expiry}.${bound}`;
@@ -112,7 +115,9 @@ function describe({ kind, length, bytes, expires_ms: expiresMs, owners }, databa
 /** Returns the form that asks for the proof which a backup needs too. @param {Response} refusal */
 function loginView(refusal) {
   const file = refusal.headers.get("quorate-token-file")?.split(", ")[0];
-  const input = /** @type {HTMLInputElement} */ (h("input", { type: "password", "aria-label": "Password or token", required: "" }));
+  const input = /** @type {HTMLInputElement} */ (
+    h("input", { type: "password", "aria-label": "Password or token", required: "" })
+  );
   const form = h("form", {}, input, h("button", {}, "Show the value"));
   form.addEventListener("submit", (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -120,9 +125,18 @@ function loginView(refusal) {
     authorization = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`:${password}`)))}`;
     void draw();
   });
-  const token = file ? [", or paste what ", h("code", {}, `cat ${file}`), " prints for the user who runs the node"] : [];
+  const token = file
+    ? [", or paste what ", h("code", {}, `cat ${file}`), " prints for the user who runs the node"]
+    : [];
   return [
-    h("p", {}, authorization ? "That login was refused. " : "", "A value needs a login. Enter the password of a port", token, "."),
+    h(
+      "p",
+      {},
+      authorization ? "That login was refused. " : "",
+      "A value needs a login. Enter the password of a port",
+      token,
+      ".",
+    ),
     form,
   ];
 }
@@ -130,13 +144,18 @@ function loginView(refusal) {
 /** @param {URLSearchParams} place @param {AbortSignal} signal */
 async function keyView(place, signal) {
   // Without "omit", the browser would answer a refusal with its own dialog, which cannot say where the token is.
-  const response = await fetch(`value?${place}`, { signal, credentials: "omit", headers: authorization ? { authorization } : {} });
+  const response = await fetch(`value?${place}`, {
+    signal,
+    credentials: "omit",
+    headers: authorization ? { authorization } : {},
+  });
   /** @type {Key | null} */
   const key = await bodyOf(response.ok ? response : await fetch(`data/key?${place}`, { signal }));
   if (!key) return [h("p", {}, "This key no longer exists.")];
   const head = [h("h2", {}, key.name), h("p", { class: "quiet" }, describe(key, place.get("db") ?? "0"))];
   if (response.headers.has("quorate-token-file")) return [...head, ...loginView(response)];
-  if (!key.page) return [...head, h("p", {}, "Only the machine of a node sees values, on its HTTP port or with quorate cli.")];
+  if (!key.page)
+    return [...head, h("p", {}, "Only the machine of a node sees values, on its HTTP port or with quorate cli.")];
   const heads = TYPES[key.kind][0].map((text) => h("th", { scope: "col" }, text));
   const cell = (/** @type {string} */ text) => h("td", {}, text);
   const rows = key.page.rows.map((row) => h("tr", {}, row.map(cell)));
