@@ -887,9 +887,10 @@ export declare class Node implements Commands {
    * empty. A job that returns or throws is started again after a second, so it usually has a loop. An error gives the
    * warning `QUORATE_SINGLETON_FAILED`.
    *
-   * **End the job when `signal` aborts**, which it does when the claim is lost, at `leave`, and at a call of the
-   * returned function. The last two wait up to 5 s for the job, which can still save then, and release the name. This
-   * process does not run the job again before it has ended. The signal also aborts once the job has returned.
+   * **End the job when `signal` aborts**, which it does when the claim is lost, at `leave`, at a call of the
+   * returned function, and when a signal shuts Colyseus down. The last three wait up to 5 s for the job, which can still
+   * save then, and release the name. `process.exit` does not wait. This process does not run the job again before it has
+   * ended. The signal also aborts once the job has returned.
    *
    * A stalled or cut-off process runs on until it learns of its loss, so the job can run in two processes for a while.
    * The former owner cannot save. Use `claim.epoch` to protect other stores.

@@ -126,10 +126,10 @@ pub enum Command {
     /// Open a Redis port on this machine that leads to the cluster, until Ctrl-C.
     ///
     /// Use it for redis-cli, with its `--scan` and `--bigkeys`, and for graphical clients. The port
-    /// is on loopback. Every user of this machine can use it, unless you give `--password-file` or
-    /// the cluster's Redis user `default` needs a password.
+    /// is on loopback. Without `--password-file`, every user of this machine has the rights of the
+    /// Redis user `default` there. A node whose own Redis port needs a login refuses that.
     ///
-    /// Each connection goes to one node, which serves up to 64 of them. If that node stops, the
+    /// It serves up to 32 clients. Each connection goes to one node. If that node stops, the
     /// connection closes, and the next one goes to another node.
     Proxy(super::Proxy),
     /// Show the commands of all processes as they happen, until Ctrl-C.
@@ -258,8 +258,8 @@ pub(super) struct FleetSelector {
     /// `QUORATE_RENDEZVOUS`. For a systemd service, set that to `quorate` in its state directory.
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
-    /// The name or id of the node to ask [default: a ready node, or else the one with the newest
-    /// log]
+    /// The name, id or process id of the node to ask [default: a ready node, or else the one with the
+    /// newest log]
     #[arg(long, value_name = "NAME")]
     pub(super) node: Option<String>,
 }

@@ -36,7 +36,7 @@ const REPORTED_FAILURES_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NodePreference<'a> {
-    /// The node with this name or id.
+    /// The node with this name or id, or the one process that this text describes.
     Named(&'a str),
     /// Any node, preferably a ready one.
     Any,
@@ -149,7 +149,12 @@ impl Client {
                 None => break,
             };
             let is_match = match preference {
-                NodePreference::Named(name) => node.name == name || node.id.to_string() == name,
+                NodePreference::Named(name) => {
+                    let id = node.id.to_string();
+                    node.name == name
+                        || id == name
+                        || described(&status, name).is_some_and(|it| it["id"] == id)
+                }
                 NodePreference::Any | NodePreference::Newest => status["node"]["state"] == "ready",
             };
             if is_match {
@@ -170,8 +175,11 @@ impl Client {
             && !answers.is_empty()
         {
             let names: OrdSet<_> = answers.iter().map(|(_, node)| node.name.as_str()).collect();
-            let others =
-                if has_light { "; `quorate status --all` lists the light nodes" } else { "" };
+            let others = if has_light {
+                "; `quorate status --all` lists the light nodes"
+            } else {
+                "; `quorate status` shows their processes"
+            };
             return Err(format!(
                 "no node '{name}' answers, only {}{others}",
                 Vec::from_iter(names).join(", ")
@@ -228,11 +236,30 @@ pub(super) fn is_light(node: &Value) -> bool {
     node["copy"] == false
 }
 
+/// Returns `true` if `text` has only the member's process, host and PID, as in `game on a (pid 7)`.
+fn fits(member: &Value, text: &str) -> bool {
+    let words = text.split([' ', '(', ')']).filter(|word| !["", "on", "pid"].contains(word));
+    let pid = member["pid"].as_u64().map(|pid| pid.to_string());
+    let is_own = |word: &str| {
+        member["process"] == word || member["host"] == word || pid.as_deref() == Some(word)
+    };
+    words.clone().next().is_some() && words.into_iter().all(is_own)
+}
+
+/// Returns the live member that `text` describes, unless several fit.
+fn described<'a>(status: &'a Value, text: &str) -> Option<&'a Value> {
+    let members = status["members"].as_array().into_iter().flatten();
+    let mut fitting = members.filter(|member| member["alive"] == true && fits(member, text));
+    fitting.next().filter(|_| fitting.next().is_none())
+}
+
 /// Returns the members worth dialling: the replicas, and a light node only if it is the named one.
 /// Every status lists all members, so asking each would cost the square of their number.
 pub(super) fn candidates(status: &Value, preference: NodePreference<'_>) -> Vec<SocketAddr> {
     let is_named = |member: &Value| match preference {
-        NodePreference::Named(name) => member["name"] == name || member["id"] == name,
+        NodePreference::Named(name) => {
+            member["name"] == name || member["id"] == name || fits(member, name)
+        }
         NodePreference::Any | NodePreference::Newest => false,
     };
     let members = status["members"].as_array().into_iter().flatten();

@@ -252,6 +252,7 @@ class ClusterDriver {
 
   /** Resolves when every outstanding write is done, leadership is handed over, and the node has left. */
   async shutdown() {
+    if (this.handle.shared.singletons.size > 0) await this.handle.shared.endJobsBeforeExit();
     await this.handle.leave();
   }
 

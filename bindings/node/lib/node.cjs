@@ -365,8 +365,10 @@ class Node extends Commands {
     if (typeof name !== "string") throw new TypeError(`the name of a singleton must be a string, not ${typeof name}`);
     checkFunction("a job", job);
     const singleton = new Singleton(this.handle.shared, name, job);
-    this.#singletons.add(singleton);
-    singleton.ended.then(() => this.#singletons.delete(singleton));
+    for (const all of [this.#singletons, this.handle.shared.singletons]) {
+      all.add(singleton);
+      singleton.ended.then(() => all.delete(singleton));
+    }
     await singleton.started;
     return () => singleton.stop();
   }

@@ -127,6 +127,8 @@ class Shared {
     // ES modules run their imports first, so `dotenv.config()` often runs after this line, but in the same tick.
     Promise.resolve(this.replacing).then(() => this.begin(given));
     this.privateRedis = undefined;
+    /** The singletons of all handles. */
+    this.singletons = new Set();
     /** The port of the option `redis`, while the node runs. */
     this.redisPort = native.redisPort ?? undefined;
     /** The client for whose end a leave waits. */
@@ -282,8 +284,14 @@ class Shared {
     if ((shutdown.hasSignal || shutdown.hasCrashed) && this.hasBooted === false) this.leave();
   }
 
+  /** After a signal, lets the jobs of singletons end and save. Colyseus exits without a leave of their `Node`. */
+  async endJobsBeforeExit() {
+    if (shutdown.hasSignal) await Promise.all([...this.singletons].map((singleton) => singleton.stop()));
+  }
+
   /** After a signal, waits until the process can exit without a leave and lose nothing. The node keeps serving. */
   async handOverBeforeExit() {
+    await this.endJobsBeforeExit();
     // A hand-over closes the Redis ports.
     if (!shutdown.hasSignal || this.left || this.stayForClients()) return;
     const end = shutdown.beginHandOver();

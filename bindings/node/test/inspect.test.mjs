@@ -38,6 +38,27 @@ test("cli and keys show the data of a game, and tell errors", async (t) => {
   assert.deepEqual([await lines.finished, lines.stdout], [0, "OK\nOK\nInvalid argument(s)\nA\n"]);
 });
 
+test("an element that a blocked cli has not printed stays in its list", async (t) => {
+  const { members, start, run } = await game(t);
+  const monitor = start("monitor");
+  await monitor.says(/following[^]*following/);
+  const blocked = start("cli", "BLPOP", "jobs", "0");
+  await monitor.says(/"BLPOP"/);
+  await blocked.kill("SIGINT");
+  await members[0].call("presence.rpush", "jobs", "first");
+  await until("the element is back", async () => (await members[0].call("presence.llen", "jobs")) === 1, 30_000);
+  assert.equal((await run("cli", "BLPOP", "jobs", "0")).stdout, "jobs\nfirst\n");
+  assert.equal((await run("cli", "BLPOP", "jobs", "0.3")).stdout, "\n");
+});
+
+test("--node takes the process that the tools name", async (t) => {
+  const { members, run } = await game(t);
+  const [, shown] = (await run("status")).stdout.match(/^leader +(.*), term/m);
+  for (const [name, pid] of [[shown, shown.match(/(\d+)\)$/)[1]], ...members.map((it) => [it.pid, it.pid])])
+    assert.match((await run("cli", "--node", name, "INFO", "server")).stdout, new RegExp(`process_id:${pid}\r`));
+  assert.match((await run("cli", "--node", "other (pid 1)", "PING")).stderr, /no node 'other \(pid 1\)' answers/);
+});
+
 test("cli prints what redis-cli prints through the proxy", { skip: NO_REDIS_CLI }, async (t) => {
   const { start, run } = await game(t);
   const [, port] = await start("proxy", "0").says(/^ready resp=127\.0\.0\.1:(\d+)\n/);
@@ -66,7 +87,7 @@ test("monitor follows each process, also one that starts later", async (t) => {
     await member.call("presence.incr", `by:${member.pid}`);
     await monitor.says(new RegExp(`\\(pid ${member.pid}\\) [\\d.]+ \\[0 game:0\\] "incr" "by:${member.pid}"`, "i"));
   }
-  await monitor.says(new RegExp(`\\(pid ${members[0].pid}\\) has stopped`));
+  await monitor.says(new RegExp(`lost the connection to .*\\(pid ${members[0].pid}\\)`));
   assert.equal(await monitor.kill("SIGINT"), "SIGINT");
 });
 
@@ -91,6 +112,8 @@ test("MONITOR and SLOWLOG show each call of the node's own game once", async (t)
   await presence.subscribe("by-subscription", () => {});
   await presence.publish("by-message", 1);
   await node.publish("by-counted-message", "1");
+  for (const words of ["AUTH by-password", "ACL SETUSER ann >by-password", "MIGRATE host 1 k 0 1 AUTH by-password"])
+    await assert.rejects(node.command(...words.split(" ")));
   const library = node.ports.ioredis();
   open(library, `AUTH ${library.password}\r\nINCR by-library\r\n`);
   await until("the library's command", () => monitor.text.includes("by-library"));

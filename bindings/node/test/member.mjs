@@ -120,6 +120,8 @@ const own = {
   },
   runs: () => runs,
   withdraw: () => withdraw(),
+  /** Ends the process as Colyseus does after a signal, which leaves the `Node` alone. */
+  shutDownAtSignal: () => void process.once("SIGTERM", () => driver.shutdown().then(() => process.exit(0))),
   echo: () => node.listen("echo", (stream) => stream.on("error", () => {}).pipe(stream)).then(() => true),
   async shutdown() {
     presence.shutdown();

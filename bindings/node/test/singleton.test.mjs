@@ -47,6 +47,14 @@ test("at a leave, the job can still save, and the process ends", async (t) => {
   assert.equal(next.saved, `ended by ${owner.pid}`);
 });
 
+test("when a signal shuts Colyseus down, the job can still save", { skip: process.platform === "win32" }, async (t) => {
+  const [owner, others] = await competing(t);
+  await owner.call("shutDownAtSignal");
+  assert.equal(await owner.kill("SIGTERM"), 0);
+  const [next] = await (await runnerAmong(others)).call("runs");
+  assert.equal(next.saved, `ended by ${owner.pid}`);
+});
+
 test(
   "a process that has lost its claim aborts the job, and competes again",
   { skip: process.platform === "win32" },

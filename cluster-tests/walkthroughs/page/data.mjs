@@ -28,7 +28,7 @@ async function find(text) {
 try {
   await page.goto(`http://${node.http}/`);
   await open("Browse the data");
-  await shows("5,004 keys", "game:*", `${MARKUP}yyy`, "\\xff");
+  await shows("5,004 keys", "game:*", "digit: game:session:* (", `${MARKUP}yyy`, "\\xff");
   await picture(page, `${shots}/data-prefixes`);
   await open("game:*");
   await shows("game:session:*", "5,000", "game:player:ann");

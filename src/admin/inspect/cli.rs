@@ -24,6 +24,7 @@ use crate::node::config::Password;
 const READ_BYTES: usize = 64 * 1024;
 /// A pause after which a reply may be complete.
 const PAUSE: Duration = Duration::from_millis(20);
+const FLAGS: [&str; 8] = ["--url", "--cluster", "--node", "--db", "-n", "-x", "--raw", "--no-raw"];
 /// The commands whose replies never end.
 const ENDLESS: [&str; 4] = ["monitor", "subscribe", "psubscribe", "ssubscribe"];
 /// The commands whose replies are text for people.
@@ -69,10 +70,10 @@ impl Cli {
     fn words(&self) -> Result<Vec<Bytes>, Failure> {
         let mut words: Vec<Bytes> =
             self.words.iter().map(|word| word.clone().into_encoded_bytes().into()).collect();
-        // As an argument, such a flag would let a write reach another cluster than the intended one.
+        // As an argument, such a flag would let a write reach the wrong cluster or database.
         let flag_of = |word: &Bytes| {
             let name = word.split(|byte| *byte == b'=').next()?;
-            ["--url", "--cluster", "--node", "--db"].into_iter().find(|it| it.as_bytes() == name)
+            FLAGS.into_iter().find(|it| it.as_bytes() == name)
         };
         if let Some(flag) = words.iter().find_map(flag_of) {
             return Err(Failure::Usage(format!("put {flag} before the Redis command")));
@@ -97,7 +98,7 @@ fn unreadable_input(error: io::Error) -> Failure {
     Failure::Fatal(format!("cannot read standard input: {error}"))
 }
 
-/// A Redis connection with all rights.
+/// A Redis connection to a node.
 pub(super) struct Connection<'a> {
     fleet: &'a Fleet,
     stream: ByteStream,
@@ -105,10 +106,15 @@ pub(super) struct Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
+    pub(super) fn over(fleet: &'a Fleet, stream: ByteStream) -> Self {
+        Self { fleet, stream, input: BytesMut::new() }
+    }
+
+    /// Opens a connection with all rights.
     pub(super) async fn open(fleet: &'a Fleet, database: Option<u8>) -> Result<Self, Failure> {
         let password = new_secret()?.to_text();
         let stream = fleet.redis(Some(&Password::new(password.clone()))).await?;
-        let mut connection = Self { fleet, stream, input: BytesMut::new() };
+        let mut connection = Self::over(fleet, stream);
         let select = database.map(|number| ["SELECT".into(), number.to_string().into()]);
         for words in [["AUTH".into(), password.into()]].into_iter().chain(select) {
             if let Value::Error(text) = connection.call(&words).await? {
@@ -140,7 +146,8 @@ impl<'a> Connection<'a> {
 
     /// Runs a command, prints its reply, and returns that. A subscription prints until it breaks.
     async fn run(&mut self, words: &[Bytes], style: Style) -> Result<Value, Failure> {
-        let name = table::row_of(words).map_or("", |spec| spec.name);
+        let spec = table::row_of(words);
+        let name = spec.map_or("", |spec| spec.name);
         let style = if PROSE.contains(&name) || name == "monitor" { Style::Raw } else { style };
         let mut reply = self.call(words).await?;
         loop {
@@ -149,6 +156,10 @@ impl<'a> Connection<'a> {
                 text.pop();
             }
             answer_bytes(&text)?;
+            // The node puts a popped element back, unless a further request shows that it has arrived.
+            if spec.is_some_and(|it| it.has("blocking")) && matches!(reply, Value::Array(_)) {
+                self.call(&["PING".into()]).await?;
+            }
             if !ENDLESS.contains(&name) || matches!(reply, Value::Error(_)) {
                 return Ok(reply);
             }

@@ -9,6 +9,7 @@ use super::{Fleet, with_fleet};
 use crate::admin::arguments::FleetSelector;
 use crate::admin::fleet::STATUS_BYTES_MAX;
 use crate::admin::{Failure, answer, plain};
+use crate::node::browse::patterns::Pattern;
 use crate::node::browse::prefixes::{ListKeys, Listing, PAGE_ROWS};
 use crate::node::monitoring::operator::Request;
 
@@ -56,7 +57,7 @@ impl Keys {
 
 fn format_table(listing: &Listing, page: u16) -> String {
     if listing.keys == 0 {
-        return "No key matches.\n".to_owned();
+        return "No key matches. A prefix and --find are plain text, and no patterns.\n".to_owned();
     }
     let line = |[size, keys, database, kind, name]: [&str; 5]| {
         format!("{size:>10}  {keys:>9}  {database:>2}  {kind:6}  {name}\n")
@@ -69,8 +70,18 @@ fn format_table(listing: &Listing, page: u16) -> String {
             &line([&size, &row.keys.to_string(), &row.database.to_string(), &kind, &row.label()]);
     }
     let pages = listing.row_count.div_ceil(PAGE_ROWS);
-    let place =
-        if pages > 1 { format!("; this is --page {page} of {pages}") } else { String::new() };
+    let place = if pages > 1 || page > 1 {
+        format!("; this is --page {page} of {pages}")
+    } else {
+        String::new()
+    };
     let size = ByteSize(listing.bytes).to_string();
-    text + &line([&size, &listing.keys.to_string(), "", "", &format!("in all{place}")])
+    text += &line([&size, &listing.keys.to_string(), "", "", &format!("in all{place}")]);
+    if !listing.patterns.is_empty() {
+        text += "\nThe largest patterns, in which * stands for a part with a digit:\n";
+    }
+    for Pattern { label, keys, bytes } in &listing.patterns {
+        text += &line([&ByteSize(*bytes).to_string(), &keys.to_string(), "", "", &plain(label)]);
+    }
+    text
 }

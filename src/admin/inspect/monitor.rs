@@ -35,7 +35,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The flags of `monitor`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_arg("node", |it| it.help("The name or id of the only node to follow")))]
+#[command(mut_arg("node", |it| it.help("The name, id or process id of the only node to follow")))]
 pub struct Monitor {
     #[command(flatten)]
     fleet: FleetSelector,
@@ -149,7 +149,7 @@ async fn follow(
             tokio::task::yield_now().await;
         }
     }
-    remark(&format!("{process} has stopped, or cannot be reached"));
+    remark(&format!("lost the connection to {process}; its later commands are missing"));
     reported.borrow_mut().insert(node.id);
     Ok(node.id)
 }

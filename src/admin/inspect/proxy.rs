@@ -10,17 +10,19 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_data::resp::Value;
 use tokio::io::{AsyncWriteExt, copy, copy_bidirectional, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
+use super::cli::Connection;
 use super::{Fleet, with_fleet};
 use crate::admin::arguments::FleetSelector;
-use crate::admin::{Failure, answer, remark};
+use crate::admin::{Failure, answer, plain, remark};
 use crate::node::config::Password;
 
-/// Further clients wait until one of these has ended.
-const CLIENTS_MAX: usize = 128;
+/// Half of what a node serves, so that one proxy leaves room for other operators.
+const CLIENTS_MAX: usize = 32;
 /// How long a refused client gets to read the reason.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -48,8 +50,7 @@ impl Proxy {
             let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
             let listener = bound.map_err(cannot_open)?;
             let address = listener.local_addr().map_err(cannot_open)?;
-            // A node that cannot serve the port says so now, and not to the first client.
-            drop(fleet.redis(None).await?);
+            probe(fleet, password.as_ref()).await?;
             answer(&format!("ready resp={address}\n"))?;
             remark(&format!("use `redis-cli -p {}`, and end with Ctrl-C", address.port()));
             serve(fleet, &listener, password.as_ref()).await
@@ -64,6 +65,17 @@ impl Proxy {
     }
 }
 
+/// Lets a node that will not serve the port say so now, and not to the first client.
+pub(super) async fn probe(fleet: &Fleet, password: Option<&Password>) -> Result<(), Failure> {
+    let stream = fleet.redis(password).await?;
+    if let Value::Error(text) = Connection::over(fleet, stream).call(&["PING".into()]).await?
+        && let Some(reason) = text.strip_prefix(b"DENIED ")
+    {
+        return Err(Failure::Usage(plain(&String::from_utf8_lossy(reason))));
+    }
+    Ok(())
+}
+
 pub(super) async fn serve(
     fleet: &Fleet,
     listener: &TcpListener,
@@ -73,13 +85,21 @@ pub(super) async fn serve(
     loop {
         tokio::select! {
             Some(()) = clients.next() => {}
-            accepted = listener.accept(), if clients.len() < CLIENTS_MAX => match accepted {
+            accepted = listener.accept() => match accepted {
+                Ok((client, _)) if clients.len() >= CLIENTS_MAX => refuse_at_once(client),
                 Ok((client, _)) => clients.push(relay(fleet, client, password)),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => {}
                 Err(error) => return Err(Failure::Fatal(format!("cannot accept a client: {error}"))),
             },
         }
     }
+}
+
+fn refuse_at_once(client: TcpStream) {
+    let reason = format!("the proxy has reached its limit of {CLIENTS_MAX} clients");
+    remark(&reason);
+    // The send buffer is empty, and the client sees the close either way.
+    let _sent = socket2::SockRef::from(&client).send(format!("-ERR {reason}\r\n").as_bytes());
 }
 
 /// Relays one client. The client learns of any failure from its connection.

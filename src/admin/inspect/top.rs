@@ -9,7 +9,7 @@ use quorate_base::ordered::{ColdSort, OrdMap};
 use quorate_data::command::table;
 use quorate_data::resp::split_words;
 
-use crate::node::browse::prefixes::SEPARATORS;
+use crate::node::browse::patterns::write_pattern;
 use crate::node::browse::text_of;
 use crate::node::traffic::monitor::LOSS_COMMAND;
 
@@ -65,19 +65,7 @@ fn parse(line: &str) -> Option<(String, String, u64)> {
         return Some(("(dropped, because they came too fast)".to_owned(), String::new(), count));
     }
     let key = table::keys_of(&words).into_iter().next().or_else(|| words.get(1).cloned());
-    Some((name, kind_of(&key.unwrap_or_default()), 1))
-}
-
-/// Replaces each part of a key that has a digit with `*`, so that `cart:17` becomes `cart:*`.
-fn kind_of(key: &[u8]) -> String {
-    let mut kind = Vec::new();
-    for part in key.split_inclusive(|byte| SEPARATORS.contains(byte)) {
-        if part.iter().any(u8::is_ascii_digit) {
-            kind.push(b'*');
-            kind.extend(part.last().filter(|byte| SEPARATORS.contains(byte)));
-        } else {
-            kind.extend(part);
-        }
-    }
-    text_of(&kind, KEY_BYTES_MAX)
+    let mut pattern = Vec::new();
+    write_pattern(&key.unwrap_or_default(), &mut pattern);
+    Some((name, text_of(&pattern, KEY_BYTES_MAX), 1))
 }

@@ -451,9 +451,10 @@ impl FleetStore {
         let doubt = if is_leader { "" } else { ", or this machine's clock is ahead" };
         let why =
             failure.or_else(|| has_lasted.then(|| format!("uploads are slow or fail{doubt}")))?;
+        // Each change of the text is gossiped, so it counts whole minutes.
         Some(format!(
-            "the store {address} is behind: {why}. If all machines fail now, the last {} s are lost",
-            age.as_secs()
+            "the store {address} is behind: {why}. If all machines fail now, up to {} min of writes are lost",
+            age.as_secs() / 60 + 1
         ))
     }
 

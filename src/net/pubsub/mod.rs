@@ -367,6 +367,13 @@ impl PubSub {
         self.hub().subscribers_report()
     }
 
+    /// Returns the totals of this node's subscribers, in constant time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn subscriber_totals(&self) -> Counters {
+        self.hub().totals.counters()
+    }
+
     /// Returns up to `limit` lagging local subscribers, most losses first. Takes O(subscribers)
     /// time.
     #[must_use]

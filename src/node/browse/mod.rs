@@ -1,11 +1,12 @@
 //! Lets an operator look at the data, on the page and with `quorate keys`.
 //!
-//! `prefixes.rs` sums up the keys by prefix, and `value.rs` reads one key in pages. Both read a
-//! replica's copy as it is, so they need no leader, and a light node takes no copy for them.
+//! `prefixes.rs` and `patterns.rs` sum up the keys, and `value.rs` reads one key in pages. They read
+//! a replica's copy as it is, so they need no leader, and a light node takes no copy for them.
 //!
 //! Invariants: nothing here changes the state; an answer has a bounded size; keys and values leave
 //! as text without control characters.
 
+pub(crate) mod patterns;
 pub(crate) mod prefixes;
 #[cfg(test)]
 mod tests;

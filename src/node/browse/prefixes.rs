@@ -17,12 +17,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::patterns::{Pattern, Patterns, SEPARATORS};
 use super::text_of;
 use crate::node::calls::queries::Query;
 use crate::node::{Error, Node};
 
-/// The bytes that end a part of a key.
-pub(crate) const SEPARATORS: &[u8] = b":_-./|";
 /// How many rows the keys with the same next byte may have before they become one.
 const ROWS_PER_BYTE_MAX: usize = 100;
 pub(crate) const PAGE_ROWS: usize = 100;
@@ -51,6 +50,8 @@ pub(crate) struct Listing {
     /// The number of rows on all pages.
     pub(crate) row_count: usize,
     pub(crate) rows: Vec<Row>,
+    /// The largest patterns among all matching keys.
+    pub(crate) patterns: Vec<Pattern>,
 }
 
 /// One key, or a group of keys.
@@ -142,11 +143,13 @@ impl ListKeys {
     fn list(&self, keys: AllKeys) -> Listing {
         let finder = Finder::new(&self.find);
         let mut buckets = OrdMap::<_, Bucket>::new();
+        let mut patterns = Patterns::default();
         keys.for_each(self.database, &mut |key| {
             let Some(rest) = key.key.strip_prefix(&self.prefix[..]) else { return };
             if finder.find(key.key).is_none() {
                 return;
             }
+            patterns.add(key);
             let place = (key.database, rest.first().copied());
             match buckets.get_mut(&place) {
                 Some(bucket) => bucket.add(key, rest),
@@ -162,6 +165,7 @@ impl ListKeys {
             keys: rows.iter().map(|row| row.keys).sum(),
             bytes: rows.iter().map(|row| row.bytes).sum(),
             row_count: rows.len(),
+            patterns: patterns.largest(),
             rows: rows.into_iter().skip(self.from).take(PAGE_ROWS).collect(),
         }
     }

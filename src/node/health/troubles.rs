@@ -56,7 +56,7 @@ pub(super) struct Losses {
 impl Losses {
     pub(super) fn count(&mut self, node: &Node, now: Instant) {
         // The uncounted losses grow on all survivors at each death, and need not mean a loss.
-        let counters = node.pubsub().subscribers_report().queues.counters;
+        let counters = node.pubsub().subscriber_totals();
         let total = counters.lost_slow + counters.lost_link;
         if std::mem::replace(&mut self.total, total) < total {
             self.last = Some(now);

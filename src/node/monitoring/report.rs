@@ -109,6 +109,13 @@ impl Node {
         status
     }
 
+    /// Returns the parts of the status that a Redis client can ask for, without judging the health.
+    pub(crate) fn brief_status(&self) -> (NodeStatus, quorate_cluster::Status, Counts) {
+        let raft = self.consensus().brief_status();
+        let counts = self.members().with_table(&raft.members, |all| members::counts(all, 0));
+        (self.node_status_from(&raft), raft, counts)
+    }
+
     /// Returns only the part of the status that describes this node.
     pub(crate) fn node_status(&self) -> NodeStatus {
         self.node_status_from(&self.consensus().brief_status())

@@ -43,6 +43,11 @@ impl PortAuth {
         self.credentials.lock().password.is_some()
     }
 
+    /// Returns `true` if a Redis port asks for a password or for a certificate.
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.has_password() || self.credentials.lock().needs_certificate
+    }
+
     /// Returns `true` if a client has all rights without a password.
     pub(crate) fn is_open_to_all(&self, has_certificate: bool) -> bool {
         let Some(user) = self.acl.known_user(&DEFAULT) else { return false };

@@ -6,7 +6,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_data::command::table;
 
 /// A search among the listings of rooms.
@@ -21,10 +20,9 @@ pub(crate) const RELEASE: &str = "quorate.release";
 /// The names of the calls that the APIs have, and the Redis protocol does not.
 const API_NAMES: [&str; 4] = [CLAIM, RELEASE, SAVE, SEARCH];
 
-/// Returns the name under which a command is counted.
-pub(super) fn name_of(words: &[Bytes]) -> Option<&'static str> {
-    let api_name = || API_NAMES.into_iter().find(|name| words.first().is_some_and(|it| it == name));
-    table::row_of(words).map(|spec| spec.name).or_else(api_name)
+/// Returns `word` if it is one of [`API_NAMES`].
+pub(super) fn api_name(word: &[u8]) -> Option<&'static str> {
+    API_NAMES.into_iter().find(|name| name.as_bytes() == word)
 }
 
 fn all_names() -> impl Iterator<Item = &'static str> {

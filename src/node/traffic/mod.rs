@@ -53,8 +53,7 @@ impl Traffic {
 
     /// Reports a command of the game that is not timed, because it ends at once or may block.
     pub fn record(&self, database: u8, words: &[Bytes]) {
-        self.count(words);
-        self.show_untimed(database, words);
+        self.show_untimed(database, self.count(words).1);
     }
 
     /// Like [`Self::record`], but builds the arguments only if somebody would see them. `name` is
@@ -88,11 +87,17 @@ impl Traffic {
         self.monitors.has_monitors() || self.slow_log.is_slow(Duration::ZERO)
     }
 
-    /// Counts a command, and returns its name. That is empty for an unknown command.
-    fn count(&self, words: &[Bytes]) -> &'static str {
-        let name = counts::name_of(words).unwrap_or_default();
+    /// Counts a command of the game. Returns its name, which is empty for an unknown one, and the
+    /// words that may be shown.
+    fn count<'a>(&self, words: &'a [Bytes]) -> (&'static str, &'a [Bytes]) {
+        let spec = table::row_of(words);
+        let name = spec.map(|it| it.name).or_else(|| counts::api_name(words.first()?));
+        // The APIs refuse unknown commands and those of a connection, which can have a password.
+        let is_refused =
+            name.is_none() || spec.is_some_and(|it| it.parse.is_none() && it.group != "pubsub");
+        let name = name.unwrap_or_default();
         self.counts.update(name, |it| it.calls.add(1));
-        name
+        (name, if is_refused { &words[..words.len().min(1)] } else { words })
     }
 
     fn show_untimed(&self, database: u8, words: &[Bytes]) {
@@ -121,10 +126,11 @@ pub struct TimedBatch {
 impl TimedBatch {
     /// Reports a command.
     pub fn add(&mut self, database: u8, words: &[Bytes]) {
+        let (name, words) = self.traffic.count(words);
         if self.names.is_empty() {
             self.first = CommandExcerpt::of(words);
         }
-        self.names.push(self.traffic.count(words));
+        self.names.push(name);
         self.traffic.show(database, &GAME, words);
     }
 

@@ -22,7 +22,7 @@ use super::accounts::Accounts;
 use super::discovery::Discovery;
 use crate::node::calls::bind::Patterns;
 use crate::node::redis_clients::dumps::Dumps;
-use crate::node::status::State;
+use crate::node::status::{Role, State};
 use crate::node::traffic::Traffic;
 use crate::node::{self, ClientQueryHandler, Node};
 
@@ -456,18 +456,18 @@ impl Backend for Node {
     }
 
     fn node_info(&self) -> NodeInfo {
-        let status = self.status_with(false);
+        let (node, raft, counts) = self.brief_status();
         NodeInfo {
-            node_id: status.node.id.to_string(),
-            node_name: status.node.name,
-            is_loading: matches!(status.node.state, State::Joining | State::Syncing),
-            state: format!("{:?}", status.node.state).to_lowercase(),
-            cluster: status.cluster.id.to_string(),
-            role: format!("{:?}", status.raft.role).to_lowercase(),
-            term: status.raft.term,
-            applied: status.raft.applied,
-            voters: status.voters.len(),
-            members: status.counts.members,
+            node_id: node.id.to_string(),
+            node_name: node.name,
+            is_loading: matches!(node.state, State::Joining | State::Syncing),
+            state: format!("{:?}", node.state).to_lowercase(),
+            cluster: self.config().cluster.id.to_string(),
+            role: format!("{:?}", Role::from(raft.role)).to_lowercase(),
+            term: raft.term,
+            applied: raft.applied,
+            voters: raft.voters.len(),
+            members: counts.members,
         }
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! The stream begins with a password, after its length in two bytes. A client that logs in with it
 //! has all rights, as the holder of the cluster's secret does. If it is empty, the cluster's Redis
-//! users decide.
+//! users decide, and a node whose own Redis port asks for a login refuses the stream.
 //!
 //! The driver needs a real socket, which is why the bytes pass through loopback. Invariant: no port
 //! stays open, and no other program can take the place of the operator's socket.
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use quorate_base::time::beat;
 use quorate_net::tunnel::ByteStream;
-use tokio::io::{AsyncReadExt, copy_bidirectional};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
@@ -31,6 +31,8 @@ use crate::node::Node;
 
 /// How long the operator may take to send the password.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
+const NEEDS_PASSWORD: &[u8] =
+    b"-DENIED the cluster's own Redis port needs a login, so give the proxy --password-file\r\n";
 
 /// Lets `node` answer the Redis connections of operators.
 pub(crate) fn serve_operators(node: &Node) {
@@ -40,6 +42,9 @@ pub(crate) fn serve_operators(node: &Node) {
 async fn serve(node: Node, mut stream: ByteStream) -> io::Result<()> {
     let setup = async { io::Result::Ok((read_password(&mut stream).await?, socket_pair().await?)) };
     let (password, (mut outer, inner)) = timeout(SETUP_TIMEOUT, setup).await??;
+    if password.is_none() && node.port_auth().has_credentials() {
+        return stream.write_all(NEEDS_PASSWORD).await;
+    }
     let address = inner.local_addr()?;
     let config = Config { listen: address, cluster: false, ..Config::default() };
     let shared = Arc::new(Shared::new(Arc::new(node.clone()), address, config, password));
@@ -50,7 +55,14 @@ async fn serve(node: Node, mut stream: ByteStream) -> io::Result<()> {
     let registration = registration.ok_or(io::ErrorKind::ConnectionRefused)?;
     let serving = serve_client(Socket::Tcp(inner), Arc::clone(&shared), client, registration);
     // When the relay ends, the driver sees its socket close, and cleans up as for any client.
-    let relay = async move { copy_bidirectional(&mut stream, &mut outer).await };
+    let relay = async move {
+        let relayed = copy_bidirectional(&mut stream, &mut outer).await;
+        if relayed.is_err() {
+            // The reset makes the driver put back an element that the operator may not have got.
+            socket2::SockRef::from(&outer).set_linger(Some(Duration::ZERO))?;
+        }
+        relayed
+    };
     let mut both = pin!(async { tokio::join!(Box::pin(serving), relay).1 });
     let mut sample_timer = beat::every(Duration::from_secs(1));
     loop {

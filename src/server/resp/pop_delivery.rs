@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::driver::{CloseReason, Driver};
 use super::reply;
+use super::socket::Address;
 use super::wire::Wire;
 
 /// How long to wait for a TCP reset. Must exceed the round-trip time to a client.
@@ -26,7 +27,7 @@ pub(super) struct PendingPop {
 
 impl PendingPop {
     /// Returns when delivery is assumed if the client stays silent.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    fn deadline(&self) -> Option<Instant> {
         self.written_at.checked_add(RESET_TIMEOUT)
     }
 
@@ -78,6 +79,13 @@ impl Driver {
         self.unless_interrupted(result)?;
         self.pending_pop = Some(PendingPop { receipt, written_at: Instant::now() });
         Ok(())
+    }
+
+    /// Returns when the pending pop counts as delivered. An operator's socket leads to a relay, which
+    /// learns of the operator's end only seconds later, so there the silence proves nothing.
+    pub(super) fn confirm_deadline(&self) -> Option<Instant> {
+        let is_direct = !matches!(self.connection.handle.address, Address::Operator);
+        self.pending_pop.as_ref().filter(|_| is_direct)?.deadline()
     }
 
     /// Confirms the pending pop if the client has sent data since the reply was written.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use quorate_base::time::until;
 
 use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
-use super::pop_delivery::PendingPop;
 use super::time_slice::TimeSlice;
 use super::tracking::invalidated;
 use crate::node::traffic::monitor::Monitor;
@@ -88,7 +87,7 @@ impl Driver {
         let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();
         let idle_deadline = if may_idle { None } else { self.wire.last_read.checked_add(idle) };
         let stall_deadline = if is_listening { None } else { self.stall_deadline() };
-        let confirm_deadline = self.pending_pop.as_ref().and_then(PendingPop::deadline);
+        let confirm_deadline = self.confirm_deadline();
         let ready = tokio::select! {
             biased;
             () = connection.handle.killed() => return Err(CloseReason::Killed),

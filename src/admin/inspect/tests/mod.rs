@@ -84,6 +84,12 @@ fn the_proxy_obeys_users_and_its_password_and_outlasts_its_node() {
             assert_eq!(reply(&guarded, &["AUTH sesame", "INCR n"]).await, ":3");
             let mut connection = cli::Connection::open(fleet, None).await.unwrap();
             assert_eq!(connection.call(&words("INCR n")).await.unwrap(), Value::Integer(4));
+            assert!(proxy::probe(fleet, None).await.is_ok());
+            nodes.iter().for_each(|node| node.port_auth().add_port_credentials(None, true));
+            let refusal = proxy::probe(fleet, None).await.unwrap_err();
+            assert!(refusal.text().contains("--password-file"));
+            assert!(reply(&open, &["AUTH other"]).await.starts_with("-DENIED"));
+            assert!(proxy::probe(fleet, Some(&password)).await.is_ok());
         };
         tokio::select! {
             () = test => {}

@@ -9,7 +9,7 @@ use quorate_net::transport::MemoryNetwork;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng};
 
-use super::prefixes::{ListKeys, PAGE_ROWS, Row};
+use super::prefixes::{ListKeys, Listing, PAGE_ROWS, Row};
 use super::value::{Key, ReadKey};
 use super::{ask, text_of};
 use crate::node::Node;
@@ -105,6 +105,25 @@ async fn many_small_keys_outweigh_a_large_one_however_they_are_named() {
     assert_eq!(labels, expected.map(|(label, keys)| (label.to_owned(), keys)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn patterns_show_the_keys_that_no_prefix_groups() {
+    let node = ready_node(&MemoryNetwork::new(1)).await;
+    let keys = |at| {
+        [
+            (format!("player:{at}:name"), 1),
+            (format!("player:{at}:cart"), 900),
+            (format!("{at}f-{at}"), 99),
+        ]
+    };
+    let set =
+        |(key, size): (String, _)| (0, vec!["SET".into(), key.into(), "x".repeat(size).into()]);
+    write(&node, (0..300).flat_map(keys).map(set)).await;
+    let Listing { patterns, bytes, .. } = ask(&node, ListKeys::default()).await.unwrap();
+    let labels: Vec<_> = patterns.iter().map(|it| (it.label.as_str(), it.keys)).collect();
+    assert_eq!(labels, [("player:*:cart", 300), ("*-*", 300), ("player:*:name", 300)]);
+    assert_eq!(patterns.iter().map(|it| it.bytes).sum::<u64>(), bytes);
+}
+
 async fn read(node: &Node, key: &'static str, cursor: Option<String>) -> Option<Key> {
     ask(node, ReadKey { database: 0, key: key.into(), cursor }).await.unwrap()
 }
@@ -128,7 +147,8 @@ async fn the_pages_of_each_type_add_up_to_its_value_on_a_light_node() {
     let start = Node::assemble_with_copy(config(2, &[1], 1), parts(&network, 2), CopyMode::Never);
     let light = start.await.unwrap();
     light.ready().await;
-    let types: [(_, fn(u32) -> _, fn(u32) -> _); 5] = [
+    type Text = fn(u32) -> String;
+    let types: [(_, Text, Text); 5] = [
         ("list", |at| format!("RPUSH list e{at}"), |at| format!("{at} e{at}")),
         ("set", |at| format!("SADD set e{at}"), |at| format!("e{at}")),
         ("hash", |at| format!("HSET hash f{at} e{at}"), |at| format!("f{at} e{at}")),

@@ -136,7 +136,8 @@ fn the_advice_in_a_halt_fits_the_settings() {
     (scene.node.state, scene.node.reason) = (State::Halted, Some("no leader".to_owned()));
     scene.processes[1].state = ProcessState::Died;
     scene.processes[2].state = ProcessState::Silent;
-    let cases: [(fn(&mut Facts<'_>), &str); 4] = [
+    type Change = fn(&mut Facts<'_>);
+    let cases: [(Change, &str); 4] = [
         (|_| {}, "Leave the survivors running"),
         (|it| it.is_durable = true, "with their data folders"),
         (|it| it.fallback = Fallback::Store, "lease in the store"),

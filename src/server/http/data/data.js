@@ -4,7 +4,15 @@ import { h } from "../page/dom.js";
 
 /**
  * @typedef {{ database: number, id: string, label: string, keys: number, bytes: number, kind: string | null }} Row
- * @typedef {{ prefix: string, keys: number, bytes: number, row_count: number, page_rows: number, rows: Row[] }} Listing
+ * @typedef {{ label: string, keys: number, bytes: number }} Pattern
+ * @typedef {object} Listing
+ * @property {string} prefix
+ * @property {number} keys
+ * @property {number} bytes
+ * @property {number} row_count
+ * @property {number} page_rows
+ * @property {Row[]} rows
+ * @property {Pattern[]} patterns
  * @typedef {{ rows: string[][], next: string | null }} Page
  * @typedef {object} Key
  * @property {string} name
@@ -84,6 +92,7 @@ async function listingView(place, signal) {
   const heads = ["Name", "Type", "DB", "Keys", "Size"].map((text, at) =>
     h("th", { scope: "col", class: at > 1 && "number" }, text),
   );
+  const patterns = listing.patterns.map(({ label, bytes }) => `${label} (${size(bytes)})`).join(", ");
   const from = Number(place.get("from"));
   const end = from + listing.rows.length;
   const here = Object.fromEntries(place);
@@ -95,6 +104,7 @@ async function listingView(place, signal) {
   return [
     title,
     h("p", { class: "quiet" }, `${count(listing.keys, "key", "keys")} with ${size(listing.bytes)}, the largest first.`),
+    patterns ? h("p", { class: "quiet" }, `The largest patterns, with * for a part that has a digit: ${patterns}.`) : "",
     h("table", {}, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, listing.rows.map(line))),
     listing.row_count > listing.page_rows ? h("p", { class: "pages" }, pages) : "",
   ];

@@ -116,6 +116,7 @@ async fn keys(State(node): State<Node>, query: RawQuery) -> Result<Json<Value>, 
         "keys": listing.keys,
         "bytes": listing.bytes,
         "row_count": listing.row_count,
+        "patterns": listing.patterns,
         "page_rows": PAGE_ROWS,
         "rows": listing.rows.iter().map(row).collect::<Vec<_>>(),
     })))

@@ -255,9 +255,11 @@ async fn metrics_are_prometheus_text_with_escaped_labels() {
 fn all_metrics() -> String {
     let mut store = StoreStatus::default();
     store.copy_age_ms = Some(1);
+    let counts = crate::node::traffic::counts::Counts::default();
+    counts.update("get", |it| it.calls.add(1));
     let census = Census::from_iter([("duel".to_owned(), Count::default())]);
     let status = Status { store: Some(store), ..status(State::Ready, None) };
-    metrics::render(&status) + &metrics::rooms(&census) + &metrics::commands(&Default::default())
+    metrics::render(&status) + &metrics::rooms(&census) + &metrics::commands(&counts)
 }
 
 #[test]
