@@ -104,7 +104,9 @@ async function listingView(place, signal) {
   return [
     title,
     h("p", { class: "quiet" }, `${count(listing.keys, "key", "keys")} with ${size(listing.bytes)}, the largest first.`),
-    patterns ? h("p", { class: "quiet" }, `The largest patterns, with * for a part that has a digit: ${patterns}.`) : "",
+    patterns
+      ? h("p", { class: "quiet" }, `The largest patterns, with * for a part that has a digit: ${patterns}.`)
+      : "",
     h("table", {}, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, listing.rows.map(line))),
     listing.row_count > listing.page_rows ? h("p", { class: "pages" }, pages) : "",
   ];
