@@ -44,6 +44,15 @@ pub(super) enum NodePreference<'a> {
     Newest,
 }
 
+impl NodePreference<'_> {
+    /// Returns `true` if the node with this status is the wanted one, so that no other need be asked.
+    fn accepts(self, node: &Remote, status: &Value) -> bool {
+        let Self::Named(name) = self else { return status["node"]["state"] == "ready" };
+        let id = node.id.to_string();
+        node.name == name || id == name || described(status, name).is_some_and(|it| it["id"] == id)
+    }
+}
+
 pub(super) struct StatusError {
     pub(super) reason: String,
     /// Whether a node completed the handshake at the address.
@@ -148,16 +157,7 @@ impl Client {
                 }
                 None => break,
             };
-            let is_match = match preference {
-                NodePreference::Named(name) => {
-                    let id = node.id.to_string();
-                    node.name == name
-                        || id == name
-                        || described(&status, name).is_some_and(|it| it["id"] == id)
-                }
-                NodePreference::Any | NodePreference::Newest => status["node"]["state"] == "ready",
-            };
-            if is_match {
+            if preference.accepts(&node, &status) {
                 return Ok(node);
             }
             if matches!(preference, NodePreference::Any) {

@@ -125,5 +125,9 @@ test("MONITOR and SLOWLOG show each call of the node's own game once", async (t)
   const slow = open({ host, port }, "INCR by-port\r\nSLOWLOG GET 100\r\nECHO end\r\n");
   await until("the slow log", () => slow.text.endsWith("end\r\n"));
   assert.deepEqual(callers(slow.text).sort(), [...expected, "library", "port"].sort());
-  assert.match(await node.ports.metrics(), /\nquorate_commands_total\{command="incr"\} 4\n/);
+  // `node.incr` makes an INCRBY.
+  assert.match(
+    await node.ports.metrics(),
+    /_total\{command="incr"\} 3\nquorate_commands_total\{command="incrby"\} 1\n/,
+  );
 });

@@ -148,7 +148,7 @@ fn local_cluster_is_found_by_name_without_joining() {
     let other = machine.start("go", "c", Options::default());
     assert!(machine.connect_error("").ends_with("--cluster: chess, go"));
     assert!(machine.connect_error("--cluster poker").contains("only chess, go"));
-    assert!(machine.connect_error("--cluster chess --node c").ends_with("only a, b"));
+    assert!(machine.connect_error("--cluster chess --node c").contains("only a, b;"));
     for name in ["a", "b"] {
         let status = machine.status(&format!("--cluster chess --node {name}"));
         assert_eq!(status["node"]["name"], name);
