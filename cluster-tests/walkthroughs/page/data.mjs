@@ -27,7 +27,7 @@ async function find(text) {
 
 try {
   await page.goto(`http://${node.http}/`);
-  await open("Browse the data");
+  await Promise.all([page.waitForNavigation(), open("Browse the data")]);
   await shows("5,004 keys", "game:*", "digit: game:session:* (", `${MARKUP}yyy`, "\\xff");
   await picture(page, `${shots}/data-prefixes`);
   await open("game:*");
