@@ -4,15 +4,21 @@
 //! grows with the bytes received, never with a declared length; no byte is scanned twice; a value
 //! is copied at most once.
 //!
-//! An argument is copied into its own allocation, so that a stored value does not keep the read
-//! buffer alive. An argument of [`LARGE_BULK`] bytes or more that is still arriving gets its own
-//! read buffer instead. The part that has arrived is copied there, the rest is read in place, and
-//! the whole is taken without another copy.
+//! No argument keeps the read buffer alive, which would let a client hold 64 KiB with a few bytes.
+//! Short arguments share a small buffer that is reused, so they need no allocation; code that keeps
+//! many of them must copy them, as a command's parser does. A longer argument is copied into its own
+//! allocation. An argument of [`LARGE_BULK`] bytes or more that is still arriving gets its own read
+//! buffer instead. The part that has arrived is copied there, the rest is read in place, and the
+//! whole is taken without another copy.
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_base::codec::parse_integer;
 
 use super::inline;
+use crate::command::arguments::SHARED_LEN_MIN;
+
+/// The size of a buffer for short arguments.
+const SHORT_WORDS_BYTES: usize = 2 * SHARED_LEN_MIN;
 
 /// Minimum size at which a partly received argument gets its own buffer, to avoid a copy.
 pub(super) const LARGE_BULK: usize = 32 * 1024;
@@ -139,6 +145,8 @@ pub struct Decoder {
     limits: Limits,
     authenticated: bool,
     words: Vec<Bytes>,
+    /// The space for further short arguments. Allocated with the first one.
+    short_words: Option<BytesMut>,
     /// Arguments of the current request that are still to come; zero between requests.
     missing: usize,
     /// The length of the argument whose header was read.
@@ -165,6 +173,7 @@ impl Decoder {
             limits,
             authenticated: true,
             words: Vec::new(),
+            short_words: None,
             missing: 0,
             bulk: None,
             has_own_buffer: false,
@@ -288,10 +297,23 @@ impl Decoder {
             }
             let Some(length) = self.bulk else { break };
             let Some(with_crlf) = rest.split_off(..length.saturating_add(2)) else { break };
-            self.words.push(Bytes::copy_from_slice(with_crlf.get(..length).unwrap_or_default()));
+            let word = self.copy(with_crlf.get(..length).unwrap_or_default());
+            self.words.push(word);
             (self.bulk, self.missing) = (None, self.missing.saturating_sub(1));
         }
         Ok(())
+    }
+
+    fn copy(&mut self, word: &[u8]) -> Bytes {
+        if word.len() >= SHARED_LEN_MIN {
+            return Bytes::copy_from_slice(word);
+        }
+        let space = self.short_words.get_or_insert_default();
+        if space.capacity() < word.len() && !space.try_reclaim(SHORT_WORDS_BYTES) {
+            *space = BytesMut::with_capacity(SHORT_WORDS_BYTES);
+        }
+        space.extend_from_slice(word);
+        space.split().freeze()
     }
 
     fn argument_header(&mut self, buffer: &mut &[u8]) -> Result<Option<usize>, ProtocolError> {

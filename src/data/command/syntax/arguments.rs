@@ -9,10 +9,9 @@ pub use quorate_base::codec::parse_integer;
 use crate::command::reply::Error;
 
 /// From this length on, a command shares an argument with its request.
-const SHARED_LEN_MIN: usize = 512;
+pub(crate) const SHARED_LEN_MIN: usize = 512;
 
-/// Sharing a word allocates its reference count, and the log would keep both allocations. So a short
-/// word is cheaper to copy.
+/// A short word shares its buffer with others (`resp/decode.rs`), which the log must not keep alive.
 fn owned(word: &Bytes) -> Bytes {
     if word.len() < SHARED_LEN_MIN { Bytes::copy_from_slice(word) } else { word.clone() }
 }

@@ -165,8 +165,39 @@ fn a_small_argument_does_not_keep_the_read_buffer() {
     let words = decoder.decode(&mut buffer).unwrap().unwrap();
     for word in words {
         assert!(!read_buffer.contains(&word.as_ptr()));
-        assert!(word.is_unique());
     }
+}
+
+#[test]
+fn a_kept_argument_stays_intact_and_holds_little_memory() {
+    let mut decoder = Decoder::new(Limits::default());
+    let mut kept = Vec::new();
+    for length in 0..1_200_usize {
+        let value = vec![length.to_le_bytes()[0]; length];
+        let mut buffer = BytesMut::from(&request_bytes(&[b"ECHO".to_vec(), value.clone()])[..]);
+        let mut words = decoder.decode(&mut buffer).unwrap().unwrap();
+        // The buffers of the other requests are reused.
+        if length % 7 == 0 {
+            kept.push((words.remove(1), value));
+        }
+    }
+    drop(decoder);
+    for (word, value) in kept {
+        assert_eq!(word, value);
+        // The last owner of a buffer gets all of it.
+        assert!(Vec::from(word).capacity() <= value.len().max(1_024));
+    }
+}
+
+#[test]
+fn a_command_shares_no_memory_with_its_short_arguments() {
+    let mut decoder = Decoder::new(Limits::default());
+    let mut buffer = BytesMut::from(&b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"[..]);
+    let mut words = decoder.decode(&mut buffer).unwrap().unwrap();
+    let _command = crate::command::Command::parse(&words).unwrap();
+    drop(decoder);
+    words.truncate(1);
+    assert!(words[0].is_unique());
 }
 
 #[test]

@@ -81,7 +81,7 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
         }
     };
     for key in keys {
-        let key = key.clone();
+        let key = Bytes::copy_from_slice(key);
         connection.watched.push(Watched { database, key, revision });
     }
     connection.ok();
