@@ -9,11 +9,14 @@
 //! only between two connections to the same node.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_base::ordered::{OrdMap, OrdSet};
 use quorate_data::command::Request;
@@ -42,7 +45,7 @@ pub struct Invalidations {
 pub struct Inbox {
     pending: Mutex<Invalidations>,
     is_filled: AtomicBool,
-    filled: Notify,
+    filled: AtomicWaker,
     cut_off: Notify,
 }
 
@@ -55,7 +58,7 @@ impl Inbox {
             pending.keys.clear();
         }
         if !self.is_filled.swap(true, Ordering::AcqRel) {
-            self.filled.notify_one();
+            self.filled.wake();
         }
     }
 
@@ -87,10 +90,11 @@ impl Inbox {
     }
 
     /// Waits until there is something to take. Only one task may wait.
-    pub async fn filled(&self) {
-        while !self.is_filled.load(Ordering::Acquire) {
-            self.filled.notified().await;
-        }
+    pub fn filled(&self) -> impl Future<Output = ()> {
+        poll_fn(|context| {
+            self.filled.register(context.waker());
+            if self.is_filled.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 
     /// Returns `true` if the node has lost the leader since the last [`Inbox::take`].

@@ -111,7 +111,7 @@ pub(super) struct Driver {
     pub(super) first_command: CommandExcerpt,
     /// The last blocking pop, until its delivery is confirmed.
     pub(super) pending_pop: Option<PendingPop>,
-    /// Wakes the driver when the users change.
+    /// Tells whether the users have changed. [`wake_on_changes`] does the waiting.
     pub(super) users: watch::Receiver<KnownUsers>,
 }
 
@@ -143,6 +143,8 @@ impl Driver {
         let handle = std::sync::Arc::clone(&self.connection.handle);
         let reason = tokio::select! {
             biased;
+            // First, so that the driver sees each change that this has consumed.
+            never = task::when_woken(wake_on_changes(self.users.clone())) => match never {},
             Err(reason) = self.serve() => reason,
             () = task::when_woken(handle.closing.overdue()) => CloseReason::Killed,
         };
@@ -614,6 +616,13 @@ impl Driver {
         self.push_invalidations()?;
         Ok(self.connection.push_pending()?)
     }
+}
+
+/// Wakes the task at each change of the users. One wait for the whole connection is cheaper than a
+/// new one between any two requests.
+async fn wake_on_changes(mut users: watch::Receiver<KnownUsers>) -> ! {
+    while users.changed().await.is_ok() {}
+    std::future::pending().await
 }
 
 /// Parses a command, on a blocking thread if it is very long. Also returns `words`.

@@ -2,9 +2,14 @@
 //!
 //! Enforces the idle and write timeouts. Invariant: every wait here detects a closed connection.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use quorate_base::time::until;
+use quorate_net::pubsub::Delivery;
+use tokio::io::Ready;
+use tokio::time::{Instant, sleep_until};
 
 use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
 use super::time_slice::TimeSlice;
@@ -13,6 +18,27 @@ use crate::node::traffic::monitor::Monitor;
 
 /// Input limit for a blocked client. Above it reading stops, so a disconnect is noticed late.
 const BLOCKED_INPUT_MAX: usize = 1024 * 1024;
+
+/// What ends the wait of a connection that runs no command.
+enum Event {
+    Socket(Ready),
+    UsersChanged,
+    Invalidated,
+    Message(Delivery),
+    /// A line of `MONITOR`.
+    Line(Arc<str>),
+    Due(Deadline),
+}
+
+#[derive(Clone, Copy)]
+enum Deadline {
+    /// A popped element counts as delivered.
+    Confirm,
+    /// Buffers that have grown are freed.
+    Shrink,
+    Idle,
+    Stall,
+}
 
 impl Driver {
     /// Writes a bounded amount of output without waiting for the socket.
@@ -75,58 +101,92 @@ impl Driver {
             return Err(CloseReason::Revoked);
         }
         let connection = &self.connection;
-        let config = &connection.shared.config;
-        let is_listening = connection.pubsub.is_active();
         let has_space = !is_blocked || self.wire.buffered_len() < BLOCKED_INPUT_MAX;
         let reads = connection.out.len() <= OUTPUT_HIGH_WATER && has_space;
         let writes = !connection.out.is_empty();
-        let may_push = connection.may_push();
-        let may_invalidate = connection.out.len() < OUTPUT_HIGH_WATER;
-        let idle = config.timeout_idle;
-        let stall = config.timeout_write;
-        let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();
-        let idle_deadline = if may_idle { None } else { self.wire.last_read.checked_add(idle) };
-        let stall_deadline = if is_listening { None } else { self.stall_deadline() };
-        let confirm_deadline = self.confirm_deadline();
-        let ready = tokio::select! {
-            biased;
-            () = connection.handle.killed() => return Err(CloseReason::Killed),
-            ready = self.wire.ready(reads, writes) => ready?,
-            Ok(()) = self.users.changed() => {
+        let deadline = self.next_deadline(is_blocked);
+        let has_pushes = connection.pubsub.subscriber.is_some() || connection.monitor.is_some();
+        // Most connections only wait for their next request, and are spared the larger wait.
+        let event = if has_pushes || deadline.is_some() {
+            let may_push = connection.may_push();
+            tokio::select! {
+                biased;
+                event = self.common_event(reads, writes) => event?,
+                error = connection.pubsub.overflowed(), if !may_push => return Err(error.into()),
+                delivery = connection.pubsub.receive(), if may_push => Event::Message(delivery?),
+                line = next_line(connection.monitor.as_ref()), if may_push => Event::Line(line),
+                due = reached(deadline) => Event::Due(due),
+            }
+        } else {
+            self.common_event(reads, writes).await?
+        };
+        let config = &self.connection.shared.config;
+        match event {
+            Event::Socket(ready) => {
+                if writes && ready.is_writable() {
+                    self.write().await?;
+                }
+                if reads && ready.is_readable() {
+                    self.read_in_turn().await?;
+                }
+            }
+            Event::UsersChanged => {
+                self.users.mark_unchanged();
                 self.refresh_user();
-                return Ok(());
             }
-            error = connection.pubsub.overflowed(), if !may_push => return Err(error.into()),
-            delivery = connection.pubsub.receive(), if may_push => {
-                self.connection.push(&delivery?);
-                self.push_pending()?;
-                return self.write().await;
-            }
-            () = invalidated(connection.tracking.as_deref(), &connection.handle.invalidations), if may_invalidate => {
+            Event::Invalidated => {
                 self.push_invalidations()?;
                 self.write().await?;
                 self.connection.redirect_invalidations();
-                return Ok(());
             }
-            line = next_line(connection.monitor.as_ref()), if may_push => {
+            Event::Message(delivery) => {
+                self.connection.push(&delivery);
+                self.push_pending()?;
+                self.write().await?;
+            }
+            Event::Line(line) => {
                 self.connection.push_lines(&line);
-                return self.write().await;
+                self.write().await?;
             }
-            () = until(confirm_deadline) => return self.confirm_pop(),
-            () = until(self.wire.shrink_at) => {
-                self.wire.shrink(&mut self.connection.out);
-                return Ok(());
-            }
-            () = until(idle_deadline) => return Err(CloseReason::Idle(idle)),
-            () = until(stall_deadline) => return Err(CloseReason::Stalled(stall)),
-        };
-        if writes && ready.is_writable() {
-            self.write().await?;
-        }
-        if reads && ready.is_readable() {
-            self.read_in_turn().await?;
+            Event::Due(Deadline::Confirm) => self.confirm_pop()?,
+            Event::Due(Deadline::Shrink) => self.wire.shrink(&mut self.connection.out),
+            Event::Due(Deadline::Idle) => return Err(CloseReason::Idle(config.timeout_idle)),
+            Event::Due(Deadline::Stall) => return Err(CloseReason::Stalled(config.timeout_write)),
         }
         Ok(())
+    }
+
+    /// Waits for one of the events that any connection can get.
+    async fn common_event(&self, reads: bool, writes: bool) -> Result<Event, CloseReason> {
+        let connection = &self.connection;
+        let may_invalidate = connection.out.len() < OUTPUT_HIGH_WATER;
+        let users_changed = poll_fn(|_| match self.users.has_changed() {
+            Ok(true) => Poll::Ready(()),
+            Ok(false) | Err(_) => Poll::Pending,
+        });
+        tokio::select! {
+            biased;
+            () = connection.handle.killed() => Err(CloseReason::Killed),
+            ready = self.wire.ready(reads, writes) => ready.map(Event::Socket),
+            () = users_changed => Ok(Event::UsersChanged),
+            () = invalidated(connection.tracking.as_deref(), &connection.handle.invalidations), if may_invalidate => {
+                Ok(Event::Invalidated)
+            }
+        }
+    }
+
+    fn next_deadline(&self, is_blocked: bool) -> Option<(Instant, Deadline)> {
+        let connection = &self.connection;
+        let is_listening = connection.pubsub.is_active();
+        let idle = connection.shared.config.timeout_idle;
+        let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();
+        let deadlines = [
+            (self.confirm_deadline(), Deadline::Confirm),
+            (self.wire.shrink_at, Deadline::Shrink),
+            (if may_idle { None } else { self.wire.last_read.checked_add(idle) }, Deadline::Idle),
+            (if is_listening { None } else { self.stall_deadline() }, Deadline::Stall),
+        ];
+        deadlines.into_iter().filter_map(|(at, kind)| Some((at?, kind))).min_by_key(|(at, _)| *at)
     }
 
     /// Reads once, after the connections whose input arrived earlier have run theirs.
@@ -177,4 +237,10 @@ async fn next_line(monitor: Option<&Monitor>) -> Arc<str> {
         Some(monitor) => monitor.next().await,
         None => std::future::pending().await,
     }
+}
+
+async fn reached(deadline: Option<(Instant, Deadline)>) -> Deadline {
+    let Some((at, kind)) = deadline else { return std::future::pending().await };
+    sleep_until(at).await;
+    kind
 }

@@ -3,17 +3,20 @@
 //! Enforces the client limit. Invariant: a client is listed exactly as long as its task holds the
 //! [`Registration`].
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_base::ordered::OrdMap;
 use quorate_cluster::Inbox;
 use quorate_data::command::users::DEFAULT;
 use quorate_data::resp::Version;
 use quorate_net::pubsub::{Meter, QueueReport};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::closing::Closing;
@@ -40,7 +43,7 @@ pub(super) struct ClientHandle {
     connected_at: Instant,
     info: Mutex<ClientInfo>,
     is_killed: AtomicBool,
-    kill: Notify,
+    kill: AtomicWaker,
     pub(super) closing: Closing,
     unblock_tx: Mutex<Option<oneshot::Sender<Interrupt>>>,
     /// Invalidations that other connections redirect to this one.
@@ -101,7 +104,7 @@ impl Registry {
             connected_at: now,
             info: Mutex::new(ClientInfo::new(now)),
             is_killed: AtomicBool::new(false),
-            kill: Notify::new(),
+            kill: AtomicWaker::new(),
             closing: Closing::default(),
             unblock_tx: Mutex::new(None),
             invalidations: Inbox::default(),
@@ -176,14 +179,15 @@ impl ClientHandle {
 
     pub(super) fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
-        self.kill.notify_one();
+        self.kill.wake();
     }
 
     /// Waits until this connection is killed. Only its own task waits.
-    pub(super) async fn killed(&self) {
-        while !self.is_killed() {
-            self.kill.notified().await;
-        }
+    pub(super) fn killed(&self) -> impl Future<Output = ()> {
+        poll_fn(|context| {
+            self.kill.register(context.waker());
+            if self.is_killed() { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 
     pub(super) fn is_killed(&self) -> bool {

@@ -82,6 +82,10 @@ impl Socket {
         }
     }
 
+    pub(super) const fn is_encrypted(&self) -> bool {
+        matches!(self, Self::Tls(..))
+    }
+
     /// Registers a waker for input, which stays registered whatever else the connection awaits.
     pub(super) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {

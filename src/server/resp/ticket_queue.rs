@@ -9,6 +9,7 @@
 //! slow command or client never holds up the others.
 
 use std::future::poll_fn;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -121,12 +122,21 @@ impl TicketHolder {
 
     /// Arranges to take a ticket at the moment when `socket` is next reported as readable.
     pub(super) fn watch(self: &Arc<Self>, socket: &Socket) {
-        if !self.is_watching.swap(true, Ordering::Relaxed) {
-            let waker = Waker::from(Arc::clone(self));
-            if socket.poll_readable(&mut Context::from_waker(&waker)).is_ready() {
-                self.is_watching.store(false, Ordering::Relaxed);
-            }
+        let _is_readable = self.poll_readable(socket).is_ready();
+    }
+
+    /// Like [`Self::watch`], and says whether `socket` is readable. If not, the task is woken with
+    /// the ticket.
+    pub(super) fn poll_readable(self: &Arc<Self>, socket: &Socket) -> Poll<io::Result<()>> {
+        if self.is_watching.swap(true, Ordering::AcqRel) {
+            return Poll::Pending;
         }
+        let waker = Waker::from(Arc::clone(self));
+        let polled = socket.poll_readable(&mut Context::from_waker(&waker));
+        if polled.is_ready() {
+            self.is_watching.store(false, Ordering::Release);
+        }
+        polled
     }
 
     /// Waits until the connections whose input arrived earlier have run it.
@@ -170,7 +180,7 @@ impl TicketHolder {
 
 impl Wake for TicketHolder {
     fn wake(self: Arc<Self>) {
-        self.is_watching.store(false, Ordering::Relaxed);
+        self.is_watching.store(false, Ordering::Release);
         self.take_ticket();
         self.task.wake();
     }

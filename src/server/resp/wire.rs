@@ -2,13 +2,14 @@
 //!
 //! Invariant: reads happen only on demand, so the driver decides about back pressure.
 
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_data::resp::{Decoder, Limits, ProtocolError};
-use tokio::io::Interest;
+use tokio::io::{Interest, Ready};
 use tokio::time::Instant;
 
 use super::driver::CloseReason;
@@ -119,15 +120,16 @@ impl Wire {
         !matches!(self.stream.take_error(), Ok(None))
     }
 
-    /// Waits until the socket is readable (if `reads`) or writable (if `writes`).
+    /// Waits until the socket is readable (if `reads`) or writable (if `writes`). Input may wake
+    /// the connection's task directly, so do not poll this with a waker of its own.
     ///
     /// Cancel safety: safe.
-    pub(super) async fn ready(
-        &self,
-        reads: bool,
-        writes: bool,
-    ) -> Result<tokio::io::Ready, CloseReason> {
+    pub(super) async fn ready(&self, reads: bool, writes: bool) -> Result<Ready, CloseReason> {
         let interest = match (reads, writes) {
+            (true, false) if !self.stream.is_encrypted() => {
+                let polled = poll_fn(|_| self.ticket_holder.poll_readable(&self.stream)).await;
+                return polled.map(|()| Ready::READABLE).map_err(close_reason);
+            }
             (true, true) => Interest::READABLE | Interest::WRITABLE,
             (true, false) => Interest::READABLE,
             (false, true) => Interest::WRITABLE,
