@@ -506,7 +506,8 @@ impl Execution<'_> {
     /// Executes the requests in order, and returns one result for each.
     async fn run(mut self, mut requests: Vec<Request>) -> Vec<Result<Reply, Error>> {
         if self.caller.is_some()
-            && let Err(error) = self.node.0.acl.await_users(self.deadline).await
+            && !self.node.0.acl.has_users()
+            && let Err(error) = self.node.0.acl.await_users(self.deadline).boxed().await
         {
             self.fail_unsent(&requests, error);
             return self.replies;
@@ -554,7 +555,8 @@ impl Execution<'_> {
             return;
         }
         let node = self.node;
-        match node.read_by(requests, freshness, self.deadline).await {
+        // Boxed, so that a call which only writes has a small future.
+        match node.read_by(requests, freshness, self.deadline).boxed().await {
             Ok(read) => {
                 self.deadline = node.consensus().deadline().max(self.deadline);
                 let read = node.0.acl.withhold_if_outdated(self.caller, read);

@@ -99,8 +99,8 @@ impl PubSubExchange {
                 stored.insert((run.name, run.body.clone()));
             }
         }
-        self.is_stored_code_plain =
-            stored.is_empty() || node.query_by(&MayCallPubSub(stored), deadline).await == Ok(false);
+        self.is_stored_code_plain = stored.is_empty()
+            || Box::pin(node.query_by(&MayCallPubSub(stored), deadline)).await == Ok(false);
     }
 
     /// Truncates `requests` to the next batch and returns the rest. A request that may call
