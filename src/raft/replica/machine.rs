@@ -13,6 +13,7 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
+use quorate_base::ids::SessionId;
 use quorate_data::command::{Action, Entry};
 use quorate_data::keyspace::{Keyspace, Restore, Snapshot};
 use tokio::sync::watch;
@@ -124,11 +125,13 @@ impl StateMachine {
     }
 }
 
-/// Returns `true` if `entry` takes much longer to apply than a turn of the runtime does.
-fn is_large(entry: &LogEntry) -> bool {
+/// Returns the session and serial of `entry`, if it is a batch that takes much longer to apply and
+/// to answer than a turn of the runtime does.
+fn large_batch(entry: &LogEntry) -> Option<(SessionId, u64)> {
     const REQUESTS_MIN: usize = 8;
-    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
-    matches!(&proposal.0.action, Action::Batch { requests, .. } if requests.len() >= REQUESTS_MIN)
+    let EntryPayload::Normal(proposal) = &entry.payload else { return None };
+    let Action::Batch { session, serial, requests, .. } = &proposal.0.action else { return None };
+    (requests.len() >= REQUESTS_MIN).then_some((*session, *serial))
 }
 
 pub fn apply_one(state: &State, entry: &LogEntry) {
@@ -187,8 +190,12 @@ impl RaftStateMachine<Types> for StateMachine {
         let mut has_yielded = false;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            if responder.is_none() && !has_yielded && is_large(&entry) {
-                // The leader's callers wait for this follower's acknowledgement, so that goes first.
+            if !has_yielded
+                && let Some((session, serial)) = large_batch(&entry)
+                && (self.state.pending.note_commit(session, serial) || responder.is_none())
+            {
+                // This node's next batch and a follower's acknowledgement go first, so that the
+                // other nodes work on them meanwhile.
                 has_yielded = true;
                 tokio::task::yield_now().await;
             }

@@ -5,7 +5,7 @@
 //! all unanswered batches are sent again before any new one.
 //!
 //! A log entry costs far more than a request in it. So while the writes of several callers are in
-//! flight, a small batch waits up to `LINGER` for them to finish, and for more requests to join it.
+//! flight, a small batch waits up to `LINGER` for their commit, and for more requests to join it.
 //! The requests of several callers share a batch only as long as they do not make it a long entry
 //! together; see `replica/long_entry.rs`. A lone write does not wake this task at all; see
 //! `session/pending/direct.rs`.
@@ -202,7 +202,7 @@ impl Writer {
     /// Under load, yields so that all ready callers share an entry. Otherwise the runtime would run
     /// this task right after the first caller.
     async fn gather(&mut self) {
-        let in_flight = self.shared.replica.state.pending.len();
+        let in_flight = self.shared.replica.state.pending.uncommitted_len();
         // A batch that has lingered leaves now, and travels while the last one's callers are answered.
         let is_busy = in_flight > 0 || self.was_shared && self.linger_until.is_none();
         let config = &self.shared.replica.config;
@@ -365,7 +365,7 @@ impl Writer {
 
     /// Returns `true` if several callers are in flight and the backlog is a small batch.
     fn should_linger(&self) -> bool {
-        let in_flight = self.shared.replica.state.pending.len();
+        let in_flight = self.shared.replica.state.pending.uncommitted_len();
         let config = &self.shared.replica.config;
         let first = self.backlog.iter().take(FULL_BATCH_LEN);
         let requests: usize = first.clone().map(|it| it.requests.len()).sum();

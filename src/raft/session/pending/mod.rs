@@ -44,6 +44,8 @@ struct Inner {
     direct: Option<mpsc::Sender<ForwardedBatch>>,
     /// Whether the writer has submissions that may wait for the end of a batch.
     has_backlog: bool,
+    /// The last batch that was known to be committed before it was applied.
+    committed: Option<(SessionId, u64)>,
     /// When a batch last had several callers, or was added before an earlier one had ended.
     overlapped_at: Option<Instant>,
     /// Reply senders of the clients blocked on a list.
@@ -92,6 +94,10 @@ impl Inner {
 
     fn position_of(&self, serial: u64) -> Option<usize> {
         usize::try_from(serial.checked_sub(self.first_serial())?).ok()
+    }
+
+    fn is_first(&self, session: SessionId, serial: u64) -> bool {
+        self.session == Some(session) && self.first_serial() == serial
     }
 
     fn add(&mut self, session: SessionId, submissions: Vec<Submission>) -> ForwardedBatch {
@@ -222,6 +228,7 @@ impl PendingWrites {
             batches: VecDeque::new(),
             direct: None,
             has_backlog: false,
+            committed: None,
             overlapped_at: None,
             blocked: OrdMap::new(),
             receivers: OrdMap::new(),
@@ -341,6 +348,26 @@ impl PendingWrites {
 
     pub fn len(&self) -> usize {
         self.inner.lock().batches.len()
+    }
+
+    /// Returns the number of batches that still wait for their commit.
+    pub(crate) fn uncommitted_len(&self) -> usize {
+        let inner = self.inner.lock();
+        let is_first = |(session, serial)| inner.is_first(session, serial);
+        inner.batches.len().saturating_sub(inner.committed.is_some_and(is_first).into())
+    }
+
+    /// Notes that a batch is about to be applied. Returns `true` if that wakes the writer, whose
+    /// backlog has waited for it.
+    pub(crate) fn note_commit(&self, session: SessionId, serial: u64) -> bool {
+        let mut inner = self.inner.lock();
+        let is_awaited = inner.has_backlog && inner.is_first(session, serial);
+        if is_awaited {
+            inner.committed = Some((session, serial));
+            drop(inner);
+            self.changed.notify_one();
+        }
+        is_awaited
     }
 
     /// Sets whether the end of a batch wakes the writer. It must look at the batches afterwards.

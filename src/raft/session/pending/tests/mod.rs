@@ -146,3 +146,21 @@ async fn only_a_lone_write_skips_the_queue() {
     send("soon after an overlap", true);
     assert_eq!((sent.len(), queue.len()), (0, 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_commit_of_the_first_batch_releases_a_backlog() {
+    let pending = with_open_session();
+    let add = |field| pending.add(vec![submission(field, Instant::now()).0]).unwrap();
+    let [first, second] = ["a", "b"].map(add);
+    assert!(!pending.note_commit(first.session, first.serial), "nothing waits for it");
+    pending.set_backlog(true);
+    assert!(!pending.note_commit(second.session, second.serial));
+    assert!(!pending.note_commit(SessionId(4), first.serial));
+    assert_eq!(pending.uncommitted_len(), 2);
+    assert!(pending.note_commit(first.session, first.serial));
+    assert_eq!((pending.uncommitted_len(), pending.len()), (1, 2));
+    let replies = [Reply::Ok].into();
+    let event = Event::Replied { session: first.session, serial: first.serial, replies };
+    pending.settle(2, outcome(event));
+    assert_eq!((pending.uncommitted_len(), pending.len()), (1, 1));
+}
