@@ -20,7 +20,12 @@ fn last_beat(origin: Instant, now: Instant, period: Duration) -> Instant {
 
 /// Sleeps until the next beat, which is at most `period` away.
 pub fn next(period: Duration) -> Sleep {
-    sleep_until(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period) + period)
+    sleep_until(after(Instant::now(), period))
+}
+
+/// Returns the first beat of `period` that is later than `instant`.
+pub fn after(instant: Instant, period: Duration) -> Instant {
+    last_beat(ORIGIN.with(|origin| *origin), instant, period) + period
 }
 
 /// Returns an interval that ticks immediately and then on each beat of `period`.

@@ -99,6 +99,8 @@ struct CheckOutcome {
     any_silent: bool,
     any_down: bool,
     any_resumed: bool,
+    /// Whether an answer is awaited, or a probe may be due at the next check.
+    any_pending: bool,
 }
 
 /// Monitors all connections of a transport.
@@ -181,8 +183,9 @@ impl Liveness {
         true
     }
 
-    /// Checks all connections. `before` is the time of the previous check.
-    pub(super) fn check(&self, before: Instant, now: Instant) {
+    /// Checks all connections. `before` is the time of the previous check. Returns `true` if the
+    /// next check can be skipped.
+    pub(super) fn check(&self, before: Instant, now: Instant) -> bool {
         let load = *self.load.lock();
         let mut state = self.state.lock();
         let was_stalled = now.saturating_duration_since(before) > self.config.idle_timeout;
@@ -226,6 +229,7 @@ impl Liveness {
         if outcome.any_resumed {
             self.link_up.notify_waiters();
         }
+        !(outcome.any_pending || outcome.any_down || load.is_busy() || load.pressure() > 0)
     }
 
     /// Checks the connections on demand, if that is due.
@@ -257,6 +261,7 @@ impl Liveness {
 
     fn check_peers(&self, state: &mut State, round: &Round) -> CheckOutcome {
         let interval = check_interval(&self.config);
+        let next_check = round.now + interval;
         let mut outcome = CheckOutcome::default();
         let stall = round.now.saturating_duration_since(round.before).saturating_sub(interval * 2);
         // Allow for timer jitter, which would otherwise postpone a probe by a whole check.
@@ -270,10 +275,10 @@ impl Liveness {
         let slow_period = fast_period.saturating_mul(factor);
         state.peers.retain(|peer, monitors| {
             let is_probed = probed.contains(peer);
-            let period = if is_probed { fast_period } else { slow_period };
-            let is_heard = monitors.iter().any(|it| it.hears_peer(round.now, period));
+            let usual = if is_probed { fast_period } else { slow_period };
+            let is_heard = monitors.iter().any(|it| it.hears_peer(round.now, usual));
             let mut period =
-                Some(if is_heard { slow_period.max(fast_period * HEARD_FACTOR) } else { period });
+                Some(if is_heard { slow_period.max(fast_period * HEARD_FACTOR) } else { usual });
             let mut is_back = false;
             monitors.retain_mut(|monitor| {
                 monitor.silence.discount_stall(stall);
@@ -293,6 +298,8 @@ impl Liveness {
                     // The peer's last packet has come up to one check before it was noticed.
                     monitor.silence.backdate(interval);
                 }
+                outcome.any_pending |=
+                    monitor.silence.is_waiting() || monitor.silence.needs_probe(period, next_check);
                 match change {
                     None => {}
                     Some(Change::Suspected) => {
@@ -307,6 +314,8 @@ impl Liveness {
                 }
                 true
             });
+            outcome.any_pending |=
+                is_heard && !monitors.iter().any(|it| it.hears_peer(next_check, usual));
             if is_back {
                 outcome.any_resumed = true;
                 monitors.iter_mut().filter(|it| !is_up(it)).for_each(|it| it.probe(round.now));
