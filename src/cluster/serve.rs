@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use quorate_base::codec;
 use quorate_base::ids::FormationId;
+use quorate_base::task::when_woken;
 use quorate_data::command::Level;
 use quorate_net::transport::{Class, Inbound, serve_calls};
 use quorate_raft::observers::intake::Intake;
@@ -83,8 +84,8 @@ pub(super) fn serve(light: Arc<Light>, inbound: Inbound) -> BoxFuture<'static, (
         let mut following = shared.replica.state.role.watch_following();
         let result = tokio::select! {
             biased;
-            () = shared.replica.links.wait_left(formation) => Ok(()),
-            _ = following.wait_for(|is_following| !is_following) => Ok(()),
+            () = when_woken(shared.replica.links.wait_left(formation)) => Ok(()),
+            _ = when_woken(following.wait_for(|is_following| !is_following)) => Ok(()),
             result = serving => result,
         };
         if let Err(error) = result {

@@ -183,6 +183,8 @@ pub struct FrameReceiver {
     class: Class,
     limit: usize,
     buffer: BytesMut,
+    /// Empty places for the packets of one read. There are more once a read has used them all.
+    chunks: Vec<Bytes>,
     is_ended: bool,
 }
 
@@ -193,7 +195,8 @@ impl FrameReceiver {
         class: Class,
         limit: usize,
     ) -> Self {
-        Self { stream, breaker, class, limit, buffer: BytesMut::new(), is_ended: false }
+        let chunks = vec![Bytes::new(); 2];
+        Self { stream, breaker, class, limit, buffer: BytesMut::new(), chunks, is_ended: false }
     }
 
     /// Sets the class and frame limit once the stream header has been read.
@@ -218,11 +221,15 @@ impl FrameReceiver {
             if self.is_ended {
                 return self.end_of_stream();
             }
-            let mut chunks = [const { Bytes::new() }; READ_CHUNKS_MAX];
-            match self.breaker.guard(self.stream.read_chunks(&mut chunks)).await? {
+            match self.breaker.guard(self.stream.read_chunks(&mut self.chunks)).await? {
                 Ok(Some(count)) => {
-                    self.buffer.reserve(chunks.iter().take(count).map(Bytes::len).sum());
-                    chunks.iter().take(count).for_each(|chunk| self.buffer.put_slice(chunk));
+                    self.buffer.reserve(self.chunks.iter().take(count).map(Bytes::len).sum());
+                    for chunk in self.chunks.iter_mut().take(count) {
+                        self.buffer.put_slice(&std::mem::take(chunk));
+                    }
+                    if count == self.chunks.len() {
+                        self.chunks.resize(READ_CHUNKS_MAX.min(count * 2), Bytes::new());
+                    }
                 }
                 Ok(None) => self.is_ended = true,
                 Err(e) => return Err(close::read_error(&e, self.breaker.address)),
