@@ -27,7 +27,7 @@ use crate::node::rendezvous::{self, guest_transport, lookup};
 /// Timeout for each read of a response body.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for fetching one node's status while choosing a node.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read-only command waits for a ready node after an unready node has replied.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const STATUS_BYTES_MAX: u64 = 16 * 1024 * 1024;

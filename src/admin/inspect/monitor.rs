@@ -17,12 +17,12 @@ use quorate_net::transport::Remote;
 use quorate_net::tunnel::ByteStream;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::top::Top;
 use super::{Fleet, with_fleet};
 use crate::admin::arguments::FleetSelector;
-use crate::admin::fleet::STATUS_BYTES_MAX;
+use crate::admin::fleet::{STATUS_BYTES_MAX, STATUS_TIMEOUT};
 use crate::admin::{CLEAR_SCREEN, Failure, answer, plain, remark};
 use crate::node::monitoring::operator::Request;
 
@@ -107,8 +107,10 @@ async fn members_after(fleet: &Fleet, delay: Duration) -> Result<Vec<Remote>, Fa
     sleep(delay).await;
     let mut bytes = Vec::new();
     let stream = fleet.request(Request::Status).await?;
-    let read = stream.take(STATUS_BYTES_MAX).read_to_end(&mut bytes).await;
-    let status = read.and_then(|_| Ok(serde_json::from_slice::<Value>(&bytes)?));
+    let read = timeout(STATUS_TIMEOUT, stream.take(STATUS_BYTES_MAX).read_to_end(&mut bytes)).await;
+    let status = read
+        .unwrap_or_else(|late| Err(late.into()))
+        .and_then(|_| Ok(serde_json::from_slice::<Value>(&bytes)?));
     let status = status.map_err(|error| fleet.broken(&error))?;
     let remote = |member: &Value| {
         let id = member["id"].as_str()?.parse().ok()?;
