@@ -20,12 +20,22 @@ fn last_beat(origin: Instant, now: Instant, period: Duration) -> Instant {
 
 /// Sleeps until the next beat, which is at most `period` away.
 pub fn next(period: Duration) -> Sleep {
-    sleep_until(after(Instant::now(), period))
+    sleep_until(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period) + period)
 }
 
-/// Returns the first beat of `period` that is later than `instant`.
-pub fn after(instant: Instant, period: Duration) -> Instant {
-    last_beat(ORIGIN.with(|origin| *origin), instant, period) + period
+/// The beats of one thread. A task that keeps them stays in step when it moves to another thread.
+#[derive(Clone, Copy, Debug)]
+pub struct Beats(Instant);
+
+impl Beats {
+    pub fn of_thread() -> Self {
+        Self(ORIGIN.with(|origin| *origin))
+    }
+
+    /// Returns the first beat of `period` that is later than `instant`.
+    pub fn after(self, instant: Instant, period: Duration) -> Instant {
+        last_beat(self.0, instant, period) + period
+    }
 }
 
 /// Returns an interval that ticks immediately and then on each beat of `period`.

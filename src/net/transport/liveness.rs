@@ -229,7 +229,18 @@ impl Liveness {
         if outcome.any_resumed {
             self.link_up.notify_waiters();
         }
-        !(outcome.any_pending || outcome.any_down || load.is_busy() || load.pressure() > 0)
+        let needs_next = outcome.any_pending
+            || outcome.any_down
+            || !state.on_demand.is_empty()
+                && self.is_on_demand_due(&state, now + check_interval(&self.config));
+        !(needs_next || load.is_busy() || load.pressure() > 0)
+    }
+
+    fn is_on_demand_due(&self, state: &State, at: Instant) -> bool {
+        let tick = check_interval(&self.config);
+        let is_due =
+            |last| at.saturating_duration_since(last) + tick / 2 >= tick * ON_DEMAND_FACTOR;
+        state.last_on_demand_check.is_some_and(is_due)
     }
 
     /// Checks the connections on demand, if that is due.
@@ -237,7 +248,7 @@ impl Liveness {
         let tick = check_interval(&self.config);
         let interval = tick * ON_DEMAND_FACTOR;
         let elapsed = now.saturating_duration_since(*state.last_on_demand_check.get_or_insert(now));
-        if elapsed + tick / 2 < interval {
+        if !self.is_on_demand_due(state, now) {
             return;
         }
         state.last_on_demand_check = Some(now);

@@ -3,7 +3,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use quorate_base::time::beat;
+use quorate_base::time::beat::Beats;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until};
 
@@ -26,13 +26,14 @@ pub(super) async fn watch(shared: Weak<Shared>, interval: Duration, mut in_mesh:
 /// every second tick is skipped while it would have nothing to do.
 async fn run(shared: &Weak<Shared>, interval: Duration, weight: u32) {
     let rest = if weight == 1 { interval * 2 } else { interval };
+    let beats = Beats::of_thread();
     let mut last_lag = Duration::ZERO;
     let mut woke_at = Instant::now();
     let mut checked_at = woke_at;
     let mut due = woke_at;
     let mut has_skipped = false;
     loop {
-        wait_until(due, rest).await;
+        wait_until(due, beats.after(due, rest)).await;
         let Some(shared) = shared.upgrade() else {
             return;
         };
@@ -58,19 +59,19 @@ async fn run(shared: &Weak<Shared>, interval: Duration, weight: u32) {
         let last_check = if has_skipped { checked_at + interval } else { checked_at };
         let may_rest = shared.liveness.check(last_check.min(now), now);
         checked_at = now;
-        due = beat::after(woke_at, if may_rest { rest } else { interval });
-        has_skipped = due > beat::after(woke_at, interval);
+        due = beats.after(woke_at, if may_rest { rest } else { interval });
+        has_skipped = due > beats.after(woke_at, interval);
     }
 }
 
-/// Waits until `due`, and meanwhile keeps a timer for the following beat of `rest`.
+/// Waits until `due`, and meanwhile keeps a timer for the beat `following`.
 ///
 /// Tokio makes a system call for each new timer that is earlier than all those which it had when it
 /// woke. Without that timer, every periodic task of the node would cause one at each beat.
-async fn wait_until(due: Instant, rest: Duration) {
+async fn wait_until(due: Instant, following: Instant) {
     tokio::select! {
         biased;
-        () = sleep_until(beat::after(due, rest)) => {}
+        () = sleep_until(following) => {}
         () = sleep_until(due) => {}
     }
 }
