@@ -6,7 +6,7 @@
 //!
 //! No argument keeps the read buffer alive, which would let a client hold 64 KiB with a few bytes.
 //! Short arguments share a small buffer that is reused, so they need no allocation; code that keeps
-//! many of them must copy them, as a command's parser does. A longer argument is copied into its own
+//! many of them takes them through `arguments::owned`. A longer argument is copied into its own
 //! allocation. An argument of [`LARGE_BULK`] bytes or more that is still arriving gets its own read
 //! buffer instead. The part that has arrived is copied there, the rest is read in place, and the
 //! whole is taken without another copy.

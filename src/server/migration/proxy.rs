@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_data::command::ScriptCommand;
+use quorate_data::command::arguments::owned;
 use quorate_data::command::script::ScriptName;
 use quorate_data::resp::{Encoder, Value, Version, split_reply};
 use tokio::time::timeout;
@@ -212,8 +213,8 @@ impl Proxy {
         let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         for command in commands {
             let body = match command.words.as_slice() {
-                [name, body, ..] if is(name, "eval") || is(name, "eval_ro") => body.clone(),
-                [name, sub, body] if is(name, "script") && is(sub, "load") => body.clone(),
+                [name, body, ..] if is(name, "eval") || is(name, "eval_ro") => owned(body),
+                [name, sub, body] if is(name, "script") && is(sub, "load") => owned(body),
                 _ => continue,
             };
             let node = &self.shared.node;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_cluster::{Inbox, Invalidations, Tracker};
+use quorate_data::command::arguments::owned;
 use quorate_data::command::{Request, table};
 use quorate_data::resp::{Encoder, Version};
 use tokio::time::sleep;
@@ -258,7 +259,7 @@ impl Driver {
         let keys = tracking.keys_of(route, words, is_queued);
         let blocks = |word: &Bytes| word.eq_ignore_ascii_case(b"block");
         if !is_queued && route.name() == "xread" && words.iter().any(blocks) {
-            tracking.untracked = keys;
+            tracking.untracked = keys.iter().map(owned).collect();
         } else if !is_refused {
             tracking.keys.extend(keys);
         }

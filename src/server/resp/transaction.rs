@@ -4,7 +4,7 @@
 //! keyspace commands of one EXEC are one [`Request::Transaction`].
 
 use bytes::Bytes;
-use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::arguments::{owned, parse_integer};
 use quorate_data::command::entry::DATABASES;
 use quorate_data::command::reply::Message;
 use quorate_data::command::{Command, Error, Operation, PublishCommand, Request, Watched};
@@ -102,8 +102,7 @@ impl Transaction {
                 queued
                 && let [_, channel, payload] = &words[..]
             {
-                let draft =
-                    Draft { kind: *kind, channel: channel.clone(), payload: payload.clone() };
+                let draft = Draft { kind: *kind, channel: owned(channel), payload: owned(payload) };
                 *queued = match backend.check_message(&draft) {
                     Ok(()) => {
                         drafts.push(draft.clone());

@@ -11,8 +11,10 @@ use crate::command::reply::Error;
 /// From this length on, a command shares an argument with its request.
 pub(crate) const SHARED_LEN_MIN: usize = 512;
 
-/// A short word shares its buffer with others (`resp/decode.rs`), which the log must not keep alive.
-fn owned(word: &Bytes) -> Bytes {
+/// Returns a word of a request for keeping. A short one is copied, because it shares its buffer with
+/// others (`resp/decode.rs`).
+#[must_use]
+pub fn owned(word: &Bytes) -> Bytes {
     if word.len() < SHARED_LEN_MIN { Bytes::copy_from_slice(word) } else { word.clone() }
 }
 

@@ -4,7 +4,7 @@
 //! has applied it. Source: <https://redis.io/commands/acl>, Redis 7.2.
 
 use bytes::Bytes;
-use quorate_data::command::arguments::parse_integer;
+use quorate_data::command::arguments::{owned, parse_integer};
 use quorate_data::command::users::{Category, Rules, Selector, UsersChange, check_name, printable};
 use quorate_data::command::{Error, Reply, table};
 use quorate_data::resp::Encoder;
@@ -56,7 +56,7 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
 }
 
 async fn delete(connection: &mut Connection, words: &[Bytes]) {
-    let names = words.get(2..).unwrap_or_default().to_vec();
+    let names = words.iter().skip(2).map(owned).collect();
     change(connection, words, UsersChange::Delete(names)).await;
 }
 

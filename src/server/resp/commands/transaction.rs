@@ -7,6 +7,7 @@
 use std::vec::IntoIter;
 
 use bytes::{Bytes, BytesMut};
+use quorate_data::command::arguments::owned;
 use quorate_data::command::{Reply, Request, Watched};
 use quorate_net::pubsub::Draft;
 
@@ -81,8 +82,7 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
         }
     };
     for key in keys {
-        let key = Bytes::copy_from_slice(key);
-        connection.watched.push(Watched { database, key, revision });
+        connection.watched.push(Watched { database, key: owned(key), revision });
     }
     connection.ok();
 }
