@@ -173,7 +173,7 @@ fn a_kept_argument_stays_intact_and_holds_little_memory() {
     let mut decoder = Decoder::new(Limits::default());
     let mut kept = Vec::new();
     for length in 0..1_200_usize {
-        let value = vec![length.to_le_bytes()[0]; length];
+        let value = vec![u8::try_from(length % 251).unwrap(); length];
         let mut buffer = BytesMut::from(&request_bytes(&[b"ECHO".to_vec(), value.clone()])[..]);
         let mut words = decoder.decode(&mut buffer).unwrap().unwrap();
         // The buffers of the other requests are reused.
