@@ -23,21 +23,6 @@ pub fn next(period: Duration) -> Sleep {
     sleep_until(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period) + period)
 }
 
-/// The beats of one thread. A task that keeps them stays in step when it moves to another thread.
-#[derive(Clone, Copy, Debug)]
-pub struct Beats(Instant);
-
-impl Beats {
-    pub fn of_thread() -> Self {
-        Self(ORIGIN.with(|origin| *origin))
-    }
-
-    /// Returns the first beat of `period` that is later than `instant`.
-    pub fn after(self, instant: Instant, period: Duration) -> Instant {
-        last_beat(self.0, instant, period) + period
-    }
-}
-
 /// Returns an interval that ticks immediately and then on each beat of `period`.
 pub fn every(period: Duration) -> Interval {
     let mut ticks =

@@ -99,8 +99,6 @@ struct CheckOutcome {
     any_silent: bool,
     any_down: bool,
     any_resumed: bool,
-    /// Whether an answer is awaited, or a probe may be due at the next check.
-    any_pending: bool,
 }
 
 /// Monitors all connections of a transport.
@@ -183,9 +181,8 @@ impl Liveness {
         true
     }
 
-    /// Checks all connections. `before` is the time of the previous check. Returns `true` if the
-    /// next check can be skipped.
-    pub(super) fn check(&self, before: Instant, now: Instant) -> bool {
+    /// Checks all connections. `before` is the time of the previous check.
+    pub(super) fn check(&self, before: Instant, now: Instant) {
         let load = *self.load.lock();
         let mut state = self.state.lock();
         let was_stalled = now.saturating_duration_since(before) > self.config.idle_timeout;
@@ -229,18 +226,6 @@ impl Liveness {
         if outcome.any_resumed {
             self.link_up.notify_waiters();
         }
-        let needs_next = outcome.any_pending
-            || outcome.any_down
-            || !state.on_demand.is_empty()
-                && self.is_on_demand_due(&state, now + check_interval(&self.config));
-        !(needs_next || load.is_busy() || load.pressure() > 0)
-    }
-
-    fn is_on_demand_due(&self, state: &State, at: Instant) -> bool {
-        let tick = check_interval(&self.config);
-        let is_due =
-            |last| at.saturating_duration_since(last) + tick / 2 >= tick * ON_DEMAND_FACTOR;
-        state.last_on_demand_check.is_some_and(is_due)
     }
 
     /// Checks the connections on demand, if that is due.
@@ -248,7 +233,7 @@ impl Liveness {
         let tick = check_interval(&self.config);
         let interval = tick * ON_DEMAND_FACTOR;
         let elapsed = now.saturating_duration_since(*state.last_on_demand_check.get_or_insert(now));
-        if !self.is_on_demand_due(state, now) {
+        if elapsed + tick / 2 < interval {
             return;
         }
         state.last_on_demand_check = Some(now);
@@ -272,7 +257,6 @@ impl Liveness {
 
     fn check_peers(&self, state: &mut State, round: &Round) -> CheckOutcome {
         let interval = check_interval(&self.config);
-        let next_check = round.now + interval;
         let mut outcome = CheckOutcome::default();
         let stall = round.now.saturating_duration_since(round.before).saturating_sub(interval * 2);
         // Allow for timer jitter, which would otherwise postpone a probe by a whole check.
@@ -286,10 +270,10 @@ impl Liveness {
         let slow_period = fast_period.saturating_mul(factor);
         state.peers.retain(|peer, monitors| {
             let is_probed = probed.contains(peer);
-            let usual = if is_probed { fast_period } else { slow_period };
-            let is_heard = monitors.iter().any(|it| it.hears_peer(round.now, usual));
+            let period = if is_probed { fast_period } else { slow_period };
+            let is_heard = monitors.iter().any(|it| it.hears_peer(round.now, period));
             let mut period =
-                Some(if is_heard { slow_period.max(fast_period * HEARD_FACTOR) } else { usual });
+                Some(if is_heard { slow_period.max(fast_period * HEARD_FACTOR) } else { period });
             let mut is_back = false;
             monitors.retain_mut(|monitor| {
                 monitor.silence.discount_stall(stall);
@@ -309,8 +293,6 @@ impl Liveness {
                     // The peer's last packet has come up to one check before it was noticed.
                     monitor.silence.backdate(interval);
                 }
-                outcome.any_pending |=
-                    monitor.silence.is_waiting() || monitor.silence.needs_probe(period, next_check);
                 match change {
                     None => {}
                     Some(Change::Suspected) => {
@@ -325,8 +307,6 @@ impl Liveness {
                 }
                 true
             });
-            outcome.any_pending |=
-                is_heard && !monitors.iter().any(|it| it.hears_peer(next_check, usual));
             if is_back {
                 outcome.any_resumed = true;
                 monitors.iter_mut().filter(|it| !is_up(it)).for_each(|it| it.probe(round.now));
