@@ -16,6 +16,9 @@ pub const LIMIT: usize = 256 * 1024 * 1024;
 /// The format version that every encoded value begins with.
 pub const VERSION: u8 = 1;
 
+/// From this length on, an argument of a request has its own allocation, which a command can share.
+pub const SHARED_LEN_MIN: usize = 512;
+
 /// A field of at least this many bytes gets as much spare room behind it in the buffer.
 const LONG_FIELD_LEN: usize = 1024;
 

@@ -12,10 +12,9 @@
 //! whole is taken without another copy.
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate_base::codec::parse_integer;
+use quorate_base::codec::{SHARED_LEN_MIN, parse_integer};
 
 use super::inline;
-use crate::command::arguments::SHARED_LEN_MIN;
 
 /// The size of a buffer for short arguments.
 const SHORT_WORDS_BYTES: usize = 2 * SHARED_LEN_MIN;

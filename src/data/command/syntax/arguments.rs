@@ -4,12 +4,10 @@
 //! reading past the end is an error, never a panic.
 
 use bytes::Bytes;
+use quorate_base::codec::SHARED_LEN_MIN;
 pub use quorate_base::codec::parse_integer;
 
 use crate::command::reply::Error;
-
-/// From this length on, a command shares an argument with its request.
-pub(crate) const SHARED_LEN_MIN: usize = 512;
 
 /// Returns a word of a request for keeping. A short one is copied, because it shares its buffer with
 /// others (`resp/decode.rs`).
@@ -149,6 +147,15 @@ impl<'a> Arguments<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_shares_no_memory_with_its_short_arguments() {
+        let buffer = Bytes::from(b"SETkv".to_vec());
+        let words = [0..3, 3..4, 4..5].map(|range| buffer.slice(range));
+        let _command = crate::command::Command::parse(&words).unwrap();
+        drop(words);
+        assert!(buffer.is_unique());
+    }
 
     #[test]
     fn integers_are_read_as_redis_reads_them() {

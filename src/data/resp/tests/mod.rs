@@ -190,17 +190,6 @@ fn a_kept_argument_stays_intact_and_holds_little_memory() {
 }
 
 #[test]
-fn a_command_shares_no_memory_with_its_short_arguments() {
-    let mut decoder = Decoder::new(Limits::default());
-    let mut buffer = BytesMut::from(&b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"[..]);
-    let mut words = decoder.decode(&mut buffer).unwrap().unwrap();
-    let _command = crate::command::Command::parse(&words).unwrap();
-    drop(decoder);
-    words.truncate(1);
-    assert!(words[0].is_unique());
-}
-
-#[test]
 fn a_large_argument_is_taken_out_of_the_read_buffer_uncopied() {
     let value = vec![b'v'; LARGE_BULK * 4];
     let mut decoder = Decoder::new(Limits::default());
