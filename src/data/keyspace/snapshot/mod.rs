@@ -17,7 +17,8 @@
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The format number equals the state's feature level. Format 4 lacks `Store`.
+//! The format number equals the state's feature level. The digest is XXH3 with the last digest as
+//! its seed, and up to format 5 the much slower FNV-1a. Format 4 lacks `Store`.
 //! Format 3 lacks `Role`. Format 2 also lacks
 //! `Shared`, `Notify`, `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users.
 //! Format 1 has only the variants up to `Served` and no Unix deadlines; it is read as level 2.
@@ -35,6 +36,7 @@ use quorate_base::ids::{NodeId, Placement, SessionId, WaitId};
 use quorate_base::ordered::OrdSet;
 use quorate_base::time::{Timestamp, UnixOffset};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::bound::stakes::{DatabaseStakes, Stake, Stakes};
 use super::claims::{ClaimRecord, Claims, Epochs};
@@ -297,6 +299,11 @@ impl Keyspace {
     }
 }
 
+/// Adds `chunk` to the digest of a snapshot in the format `level`.
+pub(super) fn extend_digest(level: Level, digest: u64, chunk: &[u8]) -> u64 {
+    if level >= Level::V0_9 { xxh3_64_with_seed(chunk, digest) } else { extend_hash(digest, chunk) }
+}
+
 impl Snapshot {
     /// Encodes the state, chunk by chunk, each about 1 MiB at most unless one element is larger.
     pub fn chunks(&self) -> impl Iterator<Item = Bytes> + use<'_> {
@@ -325,7 +332,7 @@ impl Snapshot {
             let chunk = codec::encode(&batch);
             chunks = chunks.saturating_add(1);
             count = count.saturating_add(batch.len() as u64);
-            digest = extend_hash(digest, &chunk);
+            digest = extend_digest(self.level, digest, &chunk);
             Some(chunk)
         })
     }
@@ -339,7 +346,7 @@ impl Snapshot {
     /// state.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.chunks().fold(hash_of(b""), |digest, chunk| extend_hash(digest, &chunk))
+        self.chunks().fold(hash_of(b""), |digest, chunk| extend_digest(self.level, digest, &chunk))
     }
 
     fn items(&self) -> impl Iterator<Item = Item> + Send + use<'_> {

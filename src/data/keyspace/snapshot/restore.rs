@@ -10,7 +10,7 @@ use quorate_base::codec;
 use quorate_base::ids::{SessionId, WaitId};
 use quorate_base::time::Timestamp;
 
-use super::{Item, Kind, Part};
+use super::{Item, Kind, Part, extend_digest};
 use crate::command::arguments::parse_integer;
 use crate::command::entry::SessionRole;
 use crate::command::list::End;
@@ -19,7 +19,7 @@ use crate::keyspace::bound::stakes::{Stake, ValuePath};
 use crate::keyspace::collections::element::Element;
 use crate::keyspace::collections::integers::Integers;
 use crate::keyspace::expiry::deadline::Deadline;
-use crate::keyspace::records::shards::{extend_hash, hash_of};
+use crate::keyspace::records::shards::hash_of;
 use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
 use crate::keyspace::session::{ServedWait, Session};
 use crate::keyspace::sets::members::INTEGERS_MAX;
@@ -177,7 +177,7 @@ impl Restore {
             self.state = State::Refused;
         }
         self.chunks = self.chunks.saturating_add(1);
-        self.digest = extend_hash(self.digest, chunk);
+        self.digest = extend_digest(self.keyspace.level, self.digest, chunk);
         result
     }
 

@@ -279,7 +279,8 @@ fn the_golden_stream_holds() {
         let mut items = items.clone();
         items.iter_mut().for_each(change);
         let chunk = codec::encode(&items);
-        let digest = crate::keyspace::records::shards::hash_of(&chunk);
+        let first = crate::keyspace::records::shards::hash_of(b"");
+        let digest = crate::keyspace::snapshot::extend_digest(runner.keyspace.level, first, &chunk);
         let count = items.len() as u64;
         restore(&[chunk, codec::encode(&vec![Item::End { chunks: 1, items: count, digest }])])
     };
