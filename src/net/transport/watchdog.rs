@@ -1,11 +1,13 @@
 //! The timer that measures this process's lag and runs the liveness check.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Weak;
 use std::time::Duration;
 
 use quorate_base::time::beat;
 use tokio::sync::watch::Receiver;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::{Shared, liveness};
 
@@ -29,7 +31,11 @@ async fn run(shared: &Weak<Shared>, interval: Duration, weight: u32) {
     let mut woke_at = Instant::now();
     let mut checked_at = Instant::now();
     loop {
-        let due = ticks.tick().await;
+        let due = tokio::select! {
+            biased;
+            never = keep_timer(interval) => match never {},
+            due = ticks.tick() => due,
+        };
         let Some(shared) = shared.upgrade() else {
             return;
         };
@@ -53,4 +59,13 @@ async fn run(shared: &Weak<Shared>, interval: Duration, weight: u32) {
         let now = if lag < interval / weight { due.max(checked_at) } else { woke_at };
         shared.liveness.check(std::mem::replace(&mut checked_at, now).min(now), now);
     }
+}
+
+/// Keeps a timer for the beat after the next one.
+///
+/// Tokio makes a system call for each new timer that is earlier than all those which it had when it
+/// woke. Without this timer, every periodic task of the node would cause one at each beat.
+async fn keep_timer(interval: Duration) -> Infallible {
+    sleep_until(beat::next(interval).deadline() + interval).await;
+    pending().await
 }
