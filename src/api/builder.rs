@@ -287,8 +287,8 @@ impl Builder {
     /// # Panics
     /// Panics if called from an async context.
     pub fn start_blocking(self) -> Result<TickHandle> {
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime = builder.worker_threads(1).thread_name("quorate").enable_all().build();
+        let mut builder = quorate_base::task::node_runtime();
+        let runtime = builder.worker_threads(1).thread_name("quorate").build();
         let runtime = runtime.map_err(|error| {
             Error::new(ErrorKind::Unavailable, format_args!("cannot start the runtime: {error}"))
         })?;

@@ -12,7 +12,7 @@ use quorate::internal::start::Discovery;
 use quorate::internal::{Ports, http, resp};
 use quorate::node::Node;
 use quorate::rendezvous::Options;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
 use super::arguments::Serve;
 use super::settings::Settings;
@@ -70,12 +70,12 @@ async fn reload(node: &Node, hangups: Option<Hangups>) -> ! {
 /// Never uses a current-thread runtime, although that would save cross-thread wakeups: it runs long
 /// work inline, so an endless script would block every client.
 pub(crate) fn runtime(threads: Option<u16>) -> Result<Runtime, Failure> {
-    let mut builder = Builder::new_multi_thread();
+    let mut builder = quorate_base::task::node_runtime();
     if let Some(threads) = threads {
         builder.worker_threads(threads.into());
     }
     let to_failure = |error| Failure::Fatal(format!("cannot start the runtime: {error}"));
-    builder.enable_all().build().map_err(to_failure)
+    builder.build().map_err(to_failure)
 }
 
 pub(crate) fn second_signal_error() -> Failure {

@@ -5,7 +5,8 @@
 use std::io;
 use std::sync::OnceLock;
 
-use tokio::runtime::{Builder, Runtime};
+use quorate_base::task::node_runtime;
+use tokio::runtime::Runtime;
 
 /// One thread is enough for a game server's node, and avoids cross-thread wakeups.
 const THREADS: usize = 1;
@@ -16,10 +17,6 @@ pub(crate) fn runtime() -> io::Result<&'static Runtime> {
     if let Some(runtime) = RUNTIME.get() {
         return Ok(runtime);
     }
-    let built = Builder::new_multi_thread()
-        .worker_threads(THREADS)
-        .thread_name("quorate")
-        .enable_all()
-        .build()?;
+    let built = node_runtime().worker_threads(THREADS).thread_name("quorate").build()?;
     Ok(RUNTIME.get_or_init(|| built))
 }

@@ -22,7 +22,7 @@ use tokio::task::{JoinError, JoinHandle};
 #[cfg(any(test, feature = "testing"))]
 pub use self::faults::Faults;
 pub use self::owner::{Owner, Task};
-pub use self::threads::Threads;
+pub use self::threads::{Threads, node_runtime};
 pub use self::woken::when_woken;
 
 type AnyOutput = Box<dyn Any + Send>;

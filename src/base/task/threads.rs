@@ -13,8 +13,17 @@ use std::sync::{Arc, LazyLock};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::pool::Pool;
+use crate::time::beat;
 
 static THREADS: LazyLock<io::Result<Threads>> = LazyLock::new(Threads::start);
+
+/// Returns the builder of a runtime for nodes.
+#[must_use]
+pub fn node_runtime() -> Builder {
+    let mut builder = Builder::new_multi_thread();
+    builder.enable_all().on_thread_start(beat::share_with_machine);
+    builder
+}
 
 pub struct Threads {
     /// Runs the tasks of the nodes.
@@ -40,8 +49,8 @@ impl Threads {
     fn start() -> io::Result<Self> {
         let game = Builder::new_multi_thread().thread_name("quorate-game").enable_all().build()?;
         let cores = game.metrics().num_workers();
-        let mut node = Builder::new_multi_thread();
-        match node.worker_threads(cores.div_ceil(2)).thread_name("quorate").enable_all().build() {
+        let mut node = node_runtime();
+        match node.worker_threads(cores.div_ceil(2)).thread_name("quorate").build() {
             Ok(node) => {
                 let pool = Pool::new(cores, game.handle().clone(), node.handle().clone());
                 Ok(Self { node, game, pool })
