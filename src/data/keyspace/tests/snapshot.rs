@@ -346,8 +346,10 @@ fn the_golden_snapshot_holds() {
     with_role.level = crate::command::Level::V0_4;
     let action = Action::set_role(SessionId(5), SessionRole::Pinned, SessionRole::Light);
     with_role.apply(6, &Entry { at: with_role.now(), action });
+    let mut with_xxh3 = golden_state(&[]);
+    with_xxh3.level = crate::command::Level::V0_9;
     let mut text = "# Golden bytes of a snapshot, one chunk a line. See snapshot.rs.\n".to_owned();
-    for keyspace in [golden_state(&GOLDEN), upgraded, with_role] {
+    for keyspace in [golden_state(&GOLDEN), upgraded, with_role, with_xxh3] {
         let encoded = chunks(&keyspace);
         let hex = |chunk: &Bytes| chunk.iter().map(|it| format!("{it:02x}")).collect::<String>();
         text.push_str(&format!("# Level {}\n", keyspace.level()));
