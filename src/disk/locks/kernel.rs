@@ -33,6 +33,7 @@ pub use self::linux::KernelLocks;
 #[cfg(target_os = "linux")]
 mod linux {
     use std::fs::{self, File, OpenOptions};
+    use std::io;
     use std::net::{Ipv4Addr, UdpSocket};
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -77,9 +78,18 @@ mod linux {
         clock_gettime(ClockId::Boottime).try_into().ok()
     }
 
+    fn socket_name(node: NodeId) -> io::Result<SocketAddr> {
+        SocketAddr::from_abstract_name(format!("quorate-holder-{node}"))
+    }
+
+    /// Connects instead of binding, so that two successors do not take each other for the holder.
+    fn is_unbound(node: NodeId) -> bool {
+        let connect = || UnixDatagram::unbound()?.connect_addr(&socket_name(node)?);
+        connect().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+
     fn bind(node: NodeId) -> Option<UnixDatagram> {
-        let name = SocketAddr::from_abstract_name(format!("quorate-holder-{node}")).ok()?;
-        let socket = UnixDatagram::bind_addr(&name).ok()?;
+        let socket = UnixDatagram::bind_addr(&socket_name(node).ok()?).ok()?;
         // Nobody reads from it, so nobody may fill it.
         socket.shutdown(std::net::Shutdown::Read).ok()?;
         Some(socket)
@@ -123,7 +133,7 @@ mod linux {
                     && file.try_lock_shared().is_ok()
             };
             let open = |folder: &Path| File::open(folder.join(FILE_NAME)).ok();
-            let has_ended = is_same_namespace && bind(mark.node).is_some()
+            let has_ended = is_same_namespace && is_unbound(mark.node)
                 || folder.and_then(open).is_some_and(is_file_free);
             has_ended.then(uptime)??.checked_sub(mark.uptime)
         }
@@ -161,6 +171,11 @@ mod linux {
             while !(has_ended(&in_pod, None) && has_ended(&on_volume, Some(folder.path()))) {
                 assert!(uptime().unwrap() < deadline);
             }
+            std::thread::scope(|threads| {
+                for _ in 0..2 {
+                    threads.spawn(|| assert!((0..200).all(|_| has_ended(&in_pod, None))));
+                }
+            });
             assert!(!has_ended(&on_volume, None));
             assert_eq!(KernelLocks::age_at_end(&in_pod, "clone", None), None);
             assert!(!has_ended(&elsewhere, Some(folder.path())));
