@@ -129,28 +129,26 @@ async fn on_redis(selected: Selected<'_>) -> Outcomes {
     let target = Target { flavour: Flavour::Redis, nodes: vec![server.address], first: 0 };
     let mut outcomes = Vec::new();
     for (name, script) in selected {
-        if let Some(command) = &script.needs {
-            match supports_command(server.address, command).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    println!("left out: {name}, because this redis-server has no {command}");
-                    continue;
-                }
-                Err(failure) => {
-                    outcomes.push((name, Err(failure)));
-                    continue;
-                }
-            }
+        match obstacle(server.address, script).await {
+            Ok(None) => outcomes.push((name, script::run(script, &target).await)),
+            Ok(Some(it)) => println!("left out: {name}, because this redis-server {it}"),
+            Err(failure) => outcomes.push((name, Err(failure))),
         }
-        outcomes.push((name, script::run(script, &target).await));
     }
     outcomes
 }
 
-async fn supports_command(address: SocketAddr, command: &str) -> Outcome<bool> {
-    let reply = Client::connect(address).await?.ask(&format!("COMMAND INFO {command}")).await?;
-    let Reply::Array(rows) = reply else { return Ok(false) };
-    Ok(rows.iter().all(|row| matches!(row, Reply::Array(_))))
+/// Says why the redis-server at `address` is no reference for `script`, if it is none.
+async fn obstacle(address: SocketAddr, script: &Script) -> Outcome<Option<String>> {
+    let mut client = Client::connect(address).await?;
+    let Some(command) = &script.needs else {
+        let info = client.ask("INFO server").await?;
+        let info = String::from_utf8_lossy(info.bytes().unwrap_or_default());
+        return Ok((!info.contains("redis_version:7.0.")).then(|| "is not 7.0".to_owned()));
+    };
+    let reply = client.ask(&format!("COMMAND INFO {command}")).await?;
+    let is_known = matches!(reply.elements(), Some([Reply::Array(_)]));
+    Ok((!is_known).then(|| format!("has no {command}")))
 }
 
 /// Runs the scripts on Redis, and through each of three nodes on separate clusters. The runs are
