@@ -166,8 +166,6 @@ struct Inner {
     copy: LocalCopy,
     patterns: Patterns,
     is_trial: bool,
-    /// How often a room has been drawn for a player in a crowd.
-    room_draws: std::sync::atomic::AtomicU64,
     acl: Arc<Acl>,
     notifier: Arc<Notifier>,
     caching: Caching,

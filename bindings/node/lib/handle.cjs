@@ -238,8 +238,8 @@ class Handle {
   }
 
   /** Returns the row of a room for a join, if this node's copy shows one at once. */
-  trySeek(conditions, refused) {
-    return this.shared.left ? null : this.driverQueue().trySeek(conditions, refused);
+  trySeek(conditions, refused, { ahead, seats }) {
+    return this.shared.left ? null : this.driverQueue().trySeek(conditions, refused, ahead, seats);
   }
 
   /** Returns the row of one of this process' rooms as the log has it, or null. */

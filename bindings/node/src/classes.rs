@@ -16,7 +16,7 @@ use napi::{Env, Error, Result, Status};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
-use quorate::presence::driver::{ClusterDriver, Conditions, Row};
+use quorate::presence::driver::{ClusterDriver, Conditions, Place, Row};
 use quorate::pubsub::{Kind, Policy, Subscriber};
 use quorate_data::command::entry::DATABASES;
 use quorate_data::command::{Operation, Request, table};
@@ -611,9 +611,16 @@ impl NativeCallQueue {
     /// Returns the row of a room that fits `conditions` and is not among `refused`, if this node's
     /// copy shows one at once. This spares a join the hop to the node's thread.
     #[napi]
-    pub fn try_seek(&self, conditions: String, refused: Vec<String>) -> Option<String> {
+    pub fn try_seek(
+        &self,
+        conditions: String,
+        refused: Vec<String>,
+        ahead: u32,
+        seats: u32,
+    ) -> Option<String> {
         let _context = runtime().ok()?.enter();
-        let row = self.ready_driver()?.try_seek(&Conditions::parse(&conditions).ok()?, refused)?;
+        let conditions = Conditions::parse(&conditions).ok()?;
+        let row = self.ready_driver()?.try_seek(&conditions, refused, Place { ahead, seats })?;
         Some(row.json().to_owned())
     }
 

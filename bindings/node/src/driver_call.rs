@@ -6,7 +6,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::future::join;
 use quorate::presence::driver::{
-    Accuracy, ClusterDriver, Conditions, CreationLock, Driver as _, Error, Found, Order, Row, Sort,
+    Accuracy, ClusterDriver, Conditions, CreationLock, Driver as _, Error, Found, Order, Place,
+    Row, Sort,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -56,6 +57,8 @@ pub(crate) enum DriverCall {
 #[derive(Deserialize)]
 struct SeekOptions {
     refused: Vec<String>,
+    #[serde(default)]
+    place: Place,
     accuracy: Accuracy,
     lock: Option<CreationLock>,
 }
@@ -137,8 +140,8 @@ impl DriverCall {
             }
             Self::Seek { conditions, sort, options } => {
                 let search = (&Conditions::parse(&conditions)?, &parse_sort(&sort)?);
-                let SeekOptions { refused, accuracy, lock } = parse(&options)?;
-                found_value(driver.seek(search, refused, accuracy, lock).await?)
+                let SeekOptions { refused, place, accuracy, lock } = parse(&options)?;
+                found_value(driver.seek(search, (refused, place), accuracy, lock).await?)
             }
             Self::Unlock(lock) => Value::Boolean(driver.unlock(&parse(&lock)?).await?),
             Self::WithUnlock(write, lock) => {

@@ -73,6 +73,22 @@ test("a room gets its creator's options, whatever the game makes of `getFilterOp
   }
 });
 
+test("a crowd fills as many open rooms as single players would", COLYSEUS, async () => {
+  const { result } = await inGame(`Game.prototype.onCreate = function () { this.maxClients = 4; };
+    const full = [];
+    for (const sort of [undefined, { clients: -1 }]) {
+      rooms.a.sortBy(sort);
+      for (const players of [12, 90]) {
+        const options = { code: full.length };
+        for (let left = players; left > 0; left--) await matchMaker.create("a", options);
+        await Promise.all(Array.from({ length: players }, () => matchMaker.joinOrCreate("a", options)));
+        full.push((await matchMaker.query(options)).filter(({ clients }) => clients === 4).length);
+      }
+    }
+    return full;`);
+  assert.deepEqual(result, [4, 30, 4, 30]);
+});
+
 test("a game that wraps its driver is told that joins take more steps", COLYSEUS, async () => {
   const driver = `new Proxy({}, { get: (_, name) => driver[name]?.bind?.(driver) })`;
   const { result, warnings } = await inGame(`return (await matchMaker.joinOrCreate("b")).name;`, { driver });

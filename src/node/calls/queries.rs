@@ -40,7 +40,7 @@ use super::streams::{AwaitEntries, ReadStreams};
 use crate::node::browse::prefixes::ListKeys;
 use crate::node::browse::value::ReadKey;
 use crate::node::game_rooms::deferred::AwaitCounts;
-use crate::node::game_rooms::matchmaking::MatchRoom;
+use crate::node::game_rooms::matchmaking::{MatchInCrowd, MatchRoom};
 use crate::node::game_rooms::rooms::{
     FindRooms, LocateRooms, RoomSessions, SearchTable, TableSessions,
 };
@@ -120,6 +120,7 @@ queries! {
     MatchRoom,
     ListKeys,
     ReadKey,
+    MatchInCrowd,
 }
 
 /// Why a gateway has no answer.

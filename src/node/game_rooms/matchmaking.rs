@@ -12,18 +12,18 @@
 //! processes that use the Redis port. It only avoids needless rooms: a caller
 //! that has waited for too long goes on as if it held the lock, as in Colyseus.
 //!
-//! A crowd would try the same room, and move on to the next together. So a player whom several rooms
-//! have refused gets one of the next few that are equally good. Their number grows with each refusal.
+//! A crowd would try the same room, and move on to the next together. So a player whom a room has
+//! refused gets a [`Place`] in the crowd, and leaves the first of the equally good rooms to those ahead.
 //!
 //! Invariant: a miss is linearizable.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_data::command::bound::Exchange;
-use quorate_data::command::{self, BoundCommand, Command, HashCommand, Operation, Reply, Request};
+use quorate_data::command::{
+    self, BoundCommand, Command, HashCommand, Level, Operation, Reply, Request,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -37,8 +37,6 @@ use crate::node::{Error, Node};
 const HELD: Bytes = Bytes::from_static(b"1");
 /// The room counts of a larger fleet are not sent along, because its processes read only a sample.
 const PROCESSES_MAX: i64 = 100;
-/// Each refusal after the first multiplies the number of rooms among which one is drawn by this.
-const SPREAD_FACTOR: usize = 4;
 
 /// The lock under which the rooms of one filter are created: a field of a hash.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -108,8 +106,32 @@ pub enum Accuracy {
     Counted,
 }
 
+/// A player's place in a crowd that looks for the same kind of room.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Place {
+    /// How many seats to leave to other players, who are known to be looking too.
+    pub ahead: u32,
+    /// How many players a room takes. A game may lock one before it has `maxClients`.
+    pub seats: u32,
+}
+
+impl Place {
+    /// Returns the room that has this player's seat. If `rooms` have too few, counts them again.
+    fn pick<'a>(self, rooms: impl Iterator<Item = &'a Row> + Clone) -> Option<&'a Row> {
+        let free = |row: &Row| (f64::from(self.seats) - row.clients()).max(1.0);
+        let mut rooms = rooms.take((self.ahead as usize).saturating_add(1));
+        let mut ahead = f64::from(self.ahead) % rooms.clone().map(free).sum::<f64>();
+        let first = rooms.clone().next();
+        let found = rooms.find(|row| {
+            ahead -= free(row);
+            ahead < 0.0
+        });
+        found.or(first)
+    }
+}
+
 /// The query. A repeat may have to wait until the lock that the first run has taken expires.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct MatchRoom {
     pub(crate) table: Table,
     pub(crate) search: Search,
@@ -117,6 +139,21 @@ pub(crate) struct MatchRoom {
     pub(crate) refused: Vec<String>,
     pub(crate) accuracy: Accuracy,
     pub(crate) lock: Option<CreationLock>,
+    /// Only [`MatchInCrowd`] takes this to a gateway.
+    #[serde(skip)]
+    pub(crate) place: Place,
+}
+
+/// A [`MatchRoom`] with its place, from feature level 6.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MatchInCrowd(MatchRoom, Place);
+
+impl Query for MatchInCrowd {
+    type Answer = <MatchRoom as Query>::Answer;
+
+    async fn run(&self, node: &Node, deadline: Instant) -> Outcome<MatchResult> {
+        Box::pin(MatchRoom { place: self.1, ..self.0.clone() }.run(node, deadline)).await
+    }
 }
 
 /// The answer to [`MatchRoom`].
@@ -168,7 +205,11 @@ impl MatchRoom {
     /// Runs the query here or at the gateway.
     pub(crate) async fn execute(&self, node: &Node, deadline: Instant) -> Outcome<MatchResult> {
         let started = Instant::now();
-        let found = node.query_by(self, deadline).await;
+        let found = if self.place.ahead > 0 && node.consensus().level() >= Level::V0_9 {
+            node.query_by(&MatchInCrowd(self.clone(), self.place), deadline).await
+        } else {
+            node.query_by(self, deadline).await
+        };
         node.0.latencies.record(1, usize::from(found.is_err()), started.elapsed());
         found
     }
@@ -225,7 +266,7 @@ impl MatchRoom {
 
     /// Searches this node's copy as it is.
     async fn find_local(&self, node: &Node) -> Option<Row> {
-        self.choose(node, &node.0.rooms.search_local(&self.table, &self.widened()).await?)
+        self.choose(&node.0.rooms.search_local(&self.table, &self.widened()).await?)
     }
 
     async fn find(
@@ -241,7 +282,7 @@ impl MatchRoom {
         } else {
             node.0.rooms.search_stored(&self.table, &search, freshness, deadline).await?
         };
-        Ok(rows.map(|Rows(rows)| self.choose(node, &rows)))
+        Ok(rows.map(|Rows(rows)| self.choose(&rows)))
     }
 
     /// Returns a search whose result has the best rooms that have not refused the player.
@@ -249,19 +290,10 @@ impl MatchRoom {
         self.search.clone().first_only(self.refused.is_empty())
     }
 
-    fn choose(&self, node: &Node, rows: &[Row]) -> Option<Row> {
-        let mut open = rows.iter().filter(|row| self.refused.iter().all(|id| id != row.room_id()));
-        let best = open.next()?;
-        let refusals = u32::try_from(self.refused.len()).unwrap_or(u32::MAX);
-        if refusals < 2 {
-            return Some(best.clone());
-        }
-        let width = SPREAD_FACTOR.saturating_pow(refusals - 1);
-        let equals = open.take(width - 1).take_while(|row| self.search.ranks_equally(best, row));
-        let choices: Vec<_> = std::iter::once(best).chain(equals).collect();
-        let draw = (node.id(), node.0.room_draws.fetch_add(1, Ordering::Relaxed));
-        let draw = BuildHasherDefault::<DefaultHasher>::new().hash_one(draw) % choices.len() as u64;
-        choices.get(usize::try_from(draw).ok()?).copied().cloned()
+    fn choose(&self, rows: &[Row]) -> Option<Row> {
+        let open = rows.iter().filter(|row| self.refused.iter().all(|id| id != row.room_id()));
+        let best = open.clone().next()?;
+        self.place.pick(open.take_while(|row| self.search.ranks_equally(best, row))).cloned()
     }
 }
 

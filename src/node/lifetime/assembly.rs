@@ -261,7 +261,6 @@ impl Inner {
         Self {
             patterns: Patterns::new(&handles.config.bind),
             is_trial: variables::text(crate::node::calls::trial::VARIABLE).is_some(),
-            room_draws: 0.into(),
             caching: Caching::new(&handles, &counts),
             idle_times: Arc::new(IdleTimeService::new(&handles, &copy, &streams)),
             dumps: Dumps::new(dump_path, clock.clone()),

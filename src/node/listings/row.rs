@@ -135,6 +135,11 @@ impl Row {
         serde_json::from_str(self.json()).unwrap_or_default()
     }
 
+    /// Returns the number of players, or zero if the row has none.
+    pub(crate) fn clients(&self) -> f64 {
+        if let Some(Scalar::Number(clients)) = self.field("clients") { *clients } else { 0.0 }
+    }
+
     pub(super) fn field(&self, name: &str) -> Option<&Scalar> {
         find(&self.0.fields, name)
     }

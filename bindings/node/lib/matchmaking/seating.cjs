@@ -45,6 +45,7 @@
 const { performance } = require("node:perf_hooks");
 const { nextTick } = require("node:process");
 const { isCreation, isRefusal, optionsOf, reservationIdOf, successWith } = require("../internals/colyseus/ipc.cjs");
+const { Crowds } = require("./crowds.cjs");
 const { NewRooms } = require("./new-rooms.cjs");
 const { Phases } = require("./outage-retries.cjs");
 const { ROOM_COUNTS } = require("./room-counts.cjs");
@@ -101,6 +102,7 @@ function withLast(counts, processId) {
 
 class Seating {
   newRooms = new NewRooms();
+  #crowds = new Crowds();
   /** @type {Map<string, RoomQueue>} */
   #queues = new Map();
   /** The last result of each search, by its conditions. @type {Map<string, any>} */
@@ -171,7 +173,9 @@ class Seating {
    */
   async find(join, usualSearch) {
     const { admission } = this.driver.handle.shared;
-    const offer = await this.#choose(join, await admission.admit(() => this.#look(join), join.search.words[0]));
+    const offer = await this.#crowds.during(join, async () =>
+      this.#choose(join, await admission.admit(() => this.#look(join), join.search.words[0])),
+    );
     if (offer.isUnsupported) return usualSearch();
     if (!offer.row) return undefined;
     // Colyseus 0.16 gives the creator of a room its live listing.
@@ -183,13 +187,14 @@ class Seating {
   /** Takes the first look for a join. Without a result, it must queue. @param {Join} join @returns {Promise<Offer | undefined>} */
   async #look(join) {
     const accuracy = this.#accuracyFor(join);
-    const text = accuracy === "local" && this.driver.handle.trySeek(join.search.words[0], join.refused);
+    const place = this.#crowds.placeOf(join);
+    const text = accuracy === "local" && this.driver.handle.trySeek(join.search.words[0], join.refused, place);
     if (text) return { row: JSON.parse(text) };
     const known = accuracy === "local" && join.mayCreate && this.#largeRooms.get(join.search.words[0]);
     if (known && !join.refused.includes(String(known.roomId))) return { row: known, isRemembered: true };
     // A sorted search must not share the result of one that began earlier.
     if (join.mayCreate && join.search.order.length === 0) return undefined;
-    const found = await this.#seek(join, join.refused);
+    const found = await this.#seek(join, join.refused, { place });
     return found.row || !join.mayCreate ? found : undefined;
   }
 
@@ -289,13 +294,13 @@ class Seating {
     return this.driver.booted ? "listed" : "counted";
   }
 
-  /** @param {Join} join @param {string[]} refused @param {object} [lock] @returns {Promise<Found>} */
-  async #seek(join, refused, lock) {
+  /** @param {Join} join @param {string[]} refused @param {{ lock?: object, place?: object }} options @returns {Promise<Found>} */
+  async #seek(join, refused, options) {
     const accuracy = this.#accuracyFor(join);
     const found = await this.driver.handle.drive(
       "seek",
       ...join.search.words,
-      JSON.stringify({ refused, accuracy, lock }),
+      JSON.stringify({ refused, accuracy, ...options }),
     );
     const [text, holdsLock, counts] = found;
     const row = text === null ? undefined : JSON.parse(text);
@@ -322,7 +327,7 @@ class Seating {
     /** @type {import("./room-queue.cjs").Steps} */
     const steps = {
       seek: async (first, refused, wantsLock) => {
-        const seeking = this.#seek(first, refused, wantsLock ? this.#lockOf(first) : undefined);
+        const seeking = this.#seek(first, refused, wantsLock ? { lock: this.#lockOf(first) } : {});
         // Another process may hold the lock for as long as its `onCreate` takes.
         const found = await this.driver.handle.shared.admission.track(seeking, wantsLock);
         if (found.row && found.holdsLock) this.#release(first, undefined, found.row.roomId);
@@ -504,7 +509,7 @@ class Seating {
         if (isUnsent) join.needsCurrent = true;
         else join.refused.push(String(row.roomId));
         join.seatsOfRefusal = details?.players >= 1 ? details.players : undefined;
-        return successWith(this.#reserveElsewhere(row, join, message));
+        return successWith(this.#crowds.during(join, () => this.#reserveElsewhere(row, join, message)));
       },
     };
   }

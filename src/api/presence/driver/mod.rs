@@ -42,7 +42,7 @@ pub use self::redis::RedisDriver;
 #[doc(hidden)]
 pub use self::seats::Found;
 #[doc(hidden)]
-pub use crate::node::game_rooms::matchmaking::{Accuracy, CreationLock};
+pub use crate::node::game_rooms::matchmaking::{Accuracy, CreationLock, Place};
 pub use crate::node::listings::{Conditions, Order, ROOMS_KEY, Row, Sort};
 
 /// The room listings of all processes, modelled on the matchmaker driver of Colyseus 0.18.

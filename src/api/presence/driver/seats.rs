@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::cluster::{ClusterDriver, Retry};
 use super::{Conditions, Error, ROOMS_KEY, Row, Sort};
-use crate::node::game_rooms::matchmaking::{Accuracy, CreationLock, MatchRoom};
+use crate::node::game_rooms::matchmaking::{Accuracy, CreationLock, MatchRoom, Place};
 use crate::node::listings::Search;
 
 /// The result of [`ClusterDriver::seek`].
@@ -26,15 +26,15 @@ pub struct Found {
 
 #[doc(hidden)]
 impl ClusterDriver {
-    /// Finds the first room that fits and is not among `refused`. If there is none and `lock` is
-    /// given, waits for a room or for that lock.
+    /// Finds the room for `place` among the best that fit and have not `refused` the player. If there
+    /// is none and `lock` is given, waits for a room or for that lock.
     ///
     /// # Errors
     /// As [`Driver::find_one`](super::Driver::find_one).
     pub async fn seek(
         &self,
         (conditions, sort): (&Conditions, &Sort),
-        refused: Vec<String>,
+        (refused, place): (Vec<String>, Place),
         accuracy: Accuracy,
         lock: Option<CreationLock>,
     ) -> Result<Found, Error> {
@@ -44,7 +44,7 @@ impl ClusterDriver {
         }
         let search = Search::first(conditions, sort);
         let _timed = self.observe_search(&search);
-        let query = MatchRoom { table: self.table.clone(), search, refused, accuracy, lock };
+        let query = MatchRoom { table: self.table.clone(), search, refused, accuracy, lock, place };
         let seek = |deadline| query.execute(&self.node, deadline);
         let give_up = query.lock.as_ref().map(|lock| Instant::now() + lock.patience());
         loop {
@@ -63,9 +63,15 @@ impl ClusterDriver {
     /// Like [`Self::seek`] for [`Accuracy::Local`], but never waits. `None` says nothing about the
     /// listings.
     #[must_use]
-    pub fn try_seek(&self, conditions: &Conditions, refused: Vec<String>) -> Option<Row> {
+    pub fn try_seek(
+        &self,
+        conditions: &Conditions,
+        refused: Vec<String>,
+        place: Place,
+    ) -> Option<Row> {
         let (table, search) = (self.table.clone(), Search::first(conditions, &Sort::none()));
-        let query = MatchRoom { table, search, refused, accuracy: Accuracy::Local, lock: None };
+        let query =
+            MatchRoom { table, search, refused, accuracy: Accuracy::Local, lock: None, place };
         let row = query.execute_locally(&self.node).now_or_never().flatten()?;
         drop(self.observe_search(&query.search));
         Some(row)

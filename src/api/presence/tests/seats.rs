@@ -1,13 +1,11 @@
 //! The search of a join, and the lock under which its room is created.
 
-use std::collections::BTreeSet;
-
 use futures_util::future::{join_all, select_all};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::*;
-use crate::api::presence::driver::{Accuracy, Conditions, CreationLock, Found, Order, Sort};
+use crate::api::presence::driver::{Accuracy, Conditions, CreationLock, Found, Order, Place, Sort};
 
 const LOCK_TTL: Duration = Duration::from_secs(1);
 
@@ -33,7 +31,7 @@ fn conditions() -> Conditions {
 async fn seek(driver: &ClusterDriver, refused: &[&str], lock: Option<CreationLock>) -> Found {
     let refused = refused.iter().map(|id| (*id).to_owned()).collect();
     let search = (&conditions(), &Sort::none());
-    in_time(driver.seek(search, refused, Accuracy::Local, lock)).await.unwrap()
+    in_time(driver.seek(search, (refused, Place::default()), Accuracy::Local, lock)).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,7 +88,7 @@ async fn a_copy_that_is_behind_never_shows_that_there_is_no_room() {
         network.isolate(address(u8::try_from(behind).unwrap() + 1));
         writer.persist(&room(id)).await.unwrap();
         let refused = if id == "two" { &["one"][..] } else { &[] };
-        assert!(reader.try_seek(&conditions(), vec!["one".into()]).is_none());
+        assert!(reader.try_seek(&conditions(), vec!["one".into()], Place::default()).is_none());
         let heal = async {
             sleep(Duration::from_millis(150)).await;
             network.heal();
@@ -101,33 +99,23 @@ async fn a_copy_that_is_behind_never_shows_that_there_is_no_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crowd_spreads_over_the_rooms_that_are_equally_good() {
-    const PLAYERS: usize = 200;
+async fn the_places_of_a_crowd_fill_the_rooms_that_are_equally_good_in_order() {
     let [node, _other] = fleet(&MemoryNetwork::new(1)).await;
     let driver = ClusterDriver::new(node);
-    let rows = (0..2 * PLAYERS).map(|id| {
-        let row = json!({"roomId": id.to_string(), "name": "a", "processId": "p", "rank": id % 2});
-        Row::parse(row.to_string()).unwrap()
-    });
-    join_all(rows.map(async |row| driver.persist(&row).await.unwrap())).await;
-    let sort = Sort::none().by("rank", Order::Ascending);
-    // Each room has one seat, and no listing shows that it is taken.
-    let (mut taken, mut tries) = (BTreeSet::new(), 0);
-    for _ in 0..PLAYERS {
-        let mut refused = Vec::new();
-        loop {
-            let found =
-                driver.seek((&conditions(), &sort), refused.clone(), Accuracy::Local, None).await;
-            let id = found.unwrap().row.unwrap().room_id().to_owned();
-            assert_eq!(id.parse::<usize>().unwrap() % 2, 0, "a better room has a seat");
-            tries += 1;
-            if taken.insert(id.clone()) {
-                break;
-            }
-            refused.push(id);
-        }
+    let rooms = [("refused", 0, 0), ("a", 0, 2), ("worse", 1, 0), ("b", 0, 0), ("c", 0, 9)];
+    for (id, rank, clients) in rooms {
+        let row =
+            json!({"roomId": id, "name": "a", "processId": "p", "rank": rank, "clients": clients});
+        driver.persist(&Row::parse(row.to_string()).unwrap()).await.unwrap();
     }
-    assert!(tries < 20 * PLAYERS, "{tries} tries");
+    let search = (&conditions(), &Sort::none().by("rank", Order::Ascending));
+    let mut ids = String::new();
+    for ahead in 0..9 {
+        let tried = (vec!["refused".into()], Place { ahead, seats: 4 });
+        let found = driver.seek(search, tried, Accuracy::Local, None).await;
+        ids += found.unwrap().row.unwrap().room_id();
+    }
+    assert_eq!(ids, "aabbbbcaa");
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,7 +128,7 @@ async fn a_seeker_waits_for_a_lock_that_outlasts_a_request() {
         drivers[0].persist(&room("world")).await.unwrap();
     };
     let search = (&conditions(), &Sort::none());
-    let waiting = drivers[1].seek(search, Vec::new(), Accuracy::Local, Some(lock));
+    let waiting = drivers[1].seek(search, Default::default(), Accuracy::Local, Some(lock));
     let found = tokio::join!(waiting, create).0.unwrap();
     assert_eq!((found.holds_lock, found.row), (false, Some(room("world"))));
 }

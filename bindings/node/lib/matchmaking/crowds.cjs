@@ -1,0 +1,40 @@
+// Counts the joins of this process that look for the same kind of room, and spreads those that a room has refused.
+//
+// A refused join draws one of the first free seats, from as many as joins are looking. Those joins are sure to fill the
+// rooms that have these seats, so a crowd leaves no more rooms half full than single players would. The price is that
+// the crowds of several processes draw the same seats, so a join can need about as many attempts as there are processes.
+"use strict";
+
+/** @typedef {import("./seating.cjs").Join} Join */
+/** How many seats a join leaves to others, and how many a room has. @typedef {{ ahead: number, seats: number }} Place */
+
+/** @type {Place} */
+const FIRST = { ahead: 0, seats: 0 };
+/** The addon takes a count as 32 bits. */
+const SEATS_MAX = 2 ** 32 - 1;
+
+class Crowds {
+  /** The joins that are looking, by their conditions. @type {Map<string, Set<Join>>} */
+  #looking = new Map();
+
+  /** Counts `join` until `look` has ended. @template T @param {Join} join @param {() => Promise<T>} look */
+  async during(join, look) {
+    const [key] = join.search.words;
+    const crowd = this.#looking.get(key) ?? new Set();
+    this.#looking.set(key, crowd.add(join));
+    try {
+      return await look();
+    } finally {
+      if (crowd.delete(join) && crowd.size === 0) this.#looking.delete(key);
+    }
+  }
+
+  /** @param {Join} join @returns {Place} */
+  placeOf({ search, seatsOfRefusal }) {
+    if (!seatsOfRefusal) return FIRST;
+    const size = this.#looking.get(search.words[0])?.size ?? 0;
+    return { ahead: Math.floor(Math.random() * size), seats: Math.min(Math.ceil(seatsOfRefusal), SEATS_MAX) };
+  }
+}
+
+exports.Crowds = Crowds;
