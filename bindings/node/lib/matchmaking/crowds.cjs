@@ -1,8 +1,8 @@
 // Counts the joins of this process that look for the same kind of room, and spreads those that a room has refused.
 //
-// A refused join draws one of the first free seats, from as many as joins are looking. Those joins are sure to fill the
-// rooms that have these seats, so a crowd leaves no more rooms half full than single players would. The price is that
-// the crowds of several processes draw the same seats, so a join can need about as many attempts as there are processes.
+// A refused join draws one of the first free seats, from no more than the joins that are looking will take. So a crowd
+// fills the rooms that it enters, as single players would. The price is that the crowds of several processes draw the
+// same seats, so the attempts of a join grow with the number of processes.
 "use strict";
 
 /** @typedef {import("./seating.cjs").Join} Join */
@@ -10,6 +10,8 @@
 
 /** @type {Place} */
 const FIRST = { ahead: 0, seats: 0 };
+/** A join is still counted while the reply with its seat travels, so only this share of a crowd is relied on. */
+const SHARE = 0.5;
 /** The addon takes a count as 32 bits. */
 const SEATS_MAX = 2 ** 32 - 1;
 
@@ -33,7 +35,7 @@ class Crowds {
   placeOf({ search, seatsOfRefusal }) {
     if (!seatsOfRefusal) return FIRST;
     const size = this.#looking.get(search.words[0])?.size ?? 0;
-    return { ahead: Math.floor(Math.random() * size), seats: Math.min(Math.ceil(seatsOfRefusal), SEATS_MAX) };
+    return { ahead: Math.floor(Math.random() * Math.ceil(size * SHARE)), seats: Math.min(Math.ceil(seatsOfRefusal), SEATS_MAX) };
   }
 }
 
