@@ -35,7 +35,10 @@ class Crowds {
   placeOf({ search, seatsOfRefusal }) {
     if (!seatsOfRefusal) return FIRST;
     const size = this.#looking.get(search.words[0])?.size ?? 0;
-    return { ahead: Math.floor(Math.random() * Math.ceil(size * SHARE)), seats: Math.min(Math.ceil(seatsOfRefusal), SEATS_MAX) };
+    return {
+      ahead: Math.floor(Math.random() * Math.ceil(size * SHARE)),
+      seats: Math.min(Math.ceil(seatsOfRefusal), SEATS_MAX),
+    };
   }
 }
 
