@@ -9,6 +9,7 @@
 //! operation.
 
 use std::collections::HashSet;
+use std::iter::successors;
 
 use super::models::{State, Step};
 use crate::check::history::Nanos;
@@ -84,15 +85,18 @@ impl<'a> Search<'a> {
     }
 
     fn run(mut self, steps: &mut u64) -> SearchResult {
-        let mut position = self.next[HEAD];
+        let mut position = self.first_choice();
         while self.remaining > 0 {
             let Some(left) = steps.checked_sub(1) else { return SearchResult::Unknown };
             *steps = left;
             let (entry, is_call) =
                 if position == NONE { (NONE, false) } else { self.nodes[position] };
             if is_call {
-                position =
-                    if self.try_linearize(entry) { self.next[HEAD] } else { self.next[position] };
+                position = if self.try_linearize(entry) {
+                    self.first_choice()
+                } else {
+                    self.next[position]
+                };
             } else if let Some(entry) = self.backtrack() {
                 // Reached the return of an entry that is not linearized yet, so try another choice.
                 position = self.next[self.positions[entry].0];
@@ -101,6 +105,20 @@ impl<'a> Search<'a> {
             }
         }
         SearchResult::Linearizable
+    }
+
+    /// Returns the position of a read that may come next and matches the state, or else the first.
+    ///
+    /// Writes with an unknown outcome stay at the head of the list. If they came first, all their
+    /// subsets would be tried before each read.
+    fn first_choice(&self) -> usize {
+        let positions = successors(Some(self.next[HEAD]), |at| self.next.get(*at).copied());
+        let mut calls = positions.take_while(|at| self.nodes.get(*at).is_some_and(|node| node.1));
+        let is_match = |at: &usize| {
+            let step = self.entries[self.nodes[*at].0].step;
+            step.is_read() && step.apply(self.state) == Some(self.state)
+        };
+        calls.find(is_match).unwrap_or(self.next[HEAD])
     }
 
     /// Linearizes `entry` next, if the model allows it and the resulting state is unvisited.

@@ -96,6 +96,15 @@ fn the_search_agrees_with_brute_force() {
 }
 
 #[test]
+fn writes_without_an_answer_do_not_multiply_the_work_for_each_read() {
+    let entry = |invoked, returned, step| Entry { invoked, returned, step, operation: 0 };
+    let lost = (0..12).map(|value| entry(0, None, Step::Set { value, existed: None }));
+    let reads = (1..=5_000).map(|at| entry(2 * at, Some(2 * at + 1), Step::Get(None)));
+    let entries: Vec<_> = lost.chain(reads).collect();
+    assert_eq!(search(&entries, &mut 10_000), SearchResult::Linearizable);
+}
+
+#[test]
 fn a_shrunk_history_still_fails() {
     let mut rng = Rng::new(Some(12));
     for round in 0..4_000 {
