@@ -1,8 +1,8 @@
 // Counts the joins of this process that look for the same kind of room, and spreads those that a room has refused.
 //
-// A refused join draws one of the first free seats, from no more than the joins that are looking will take. So a crowd
-// fills the rooms that it enters, as single players would. The price is that the crowds of several processes draw the
-// same seats, so the attempts of a join grow with the number of processes.
+// If 100 joins are looking, a refused one draws one of the first 50 free seats. The others will take the rest of those,
+// so a crowd fills the rooms that it enters, as single players would. The price is that the crowds of several processes
+// draw the same seats, so the attempts of a join grow with the number of processes.
 "use strict";
 
 /** @typedef {import("./seating.cjs").Join} Join */
@@ -32,12 +32,13 @@ class Crowds {
   }
 
   /** @param {Join} join @returns {Place} */
-  placeOf({ search, seatsOfRefusal }) {
-    if (!seatsOfRefusal) return FIRST;
+  placeOf({ search, refused, seatsOfRefusal, listedSeats }) {
+    const seats = seatsOfRefusal ?? listedSeats ?? 0;
+    if (refused.length === 0 || !(seats >= 1)) return FIRST;
     const size = this.#looking.get(search.words[0])?.size ?? 0;
     return {
       ahead: Math.floor(Math.random() * Math.ceil(size * SHARE)),
-      seats: Math.min(Math.ceil(seatsOfRefusal), SEATS_MAX),
+      seats: Math.min(Math.ceil(seats), SEATS_MAX),
     };
   }
 }

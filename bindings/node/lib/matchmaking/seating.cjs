@@ -77,6 +77,7 @@ const TAKES_PLAYERS = { locked: false, private: false };
  * @property {import("./search.cjs").Search} search
  * @property {string[]} refused the ids of the rooms that have no seat for it
  * @property {number} [seatsOfRefusal] how many players the last of those had. A game may lock a room before it is full.
+ * @property {number | null} [listedSeats] the `maxClients` of the last room tried. A refusal without a link has no count.
  * @property {{ since: number, turns: number }} [wait] how long it has waited for a new room
  * @property {boolean} [needsCurrent] whether it has met a room whose process could not check the seat
  */
@@ -206,7 +207,8 @@ class Seating {
       if (!offer.row || offer.isCreator) return offer;
       // A large room is offered to all who have waited for it at once.
       if (!next) await admission.awaitTurn();
-      const { roomId, processId } = offer.row;
+      const { roomId, processId, maxClients } = offer.row;
+      join.listedSeats = maxClients;
       if (processId === this.matchMaker.processId) {
         const conditions = await new Promise((resolve) => this.#prepareCheck(String(roomId), join.conditions, resolve));
         await this.#awaitCheck();
