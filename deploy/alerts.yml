@@ -1,4 +1,4 @@
-# Alerts for Prometheus; docs/fleet/troubleshooting.md says what to do about each.
+# Alerts for Prometheus; `quorate status` names the cause of each, and docs/fleet/operating.md has further advice.
 #   promtool check rules deploy/alerts.yml && promtool test rules deploy/alerts.test.yml
 # In prometheus.yml: rule_files: [alerts.yml], and scrape port 7380 of every node.
 # A node with a password needs `basic_auth`; see docs/reference/metrics.md.

@@ -53,6 +53,7 @@ kind: PodDisruptionBudget
 metadata:
   name: game
 spec:
+  # With the spread over machines below, this keeps the majority of the voters when a machine goes away.
   maxUnavailable: 1
   selector:
     matchLabels: { app: game }
@@ -99,6 +100,7 @@ spec:
         - name: game
           image: my-game
           env:
+            # As the option `host`, it spreads the copies of the data over real machines.
             - { name: MACHINE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: SECRET, valueFrom: { secretKeyRef: { name: game, key: cluster } } }
             # The headless Service drops only pods that have ended. Remove trust_dns if you delete pods by force.

@@ -46,9 +46,9 @@ pub struct Restore {
     /// folder, so move all data folders aside. A node that still has one from before the restore
     /// stops.
     ///
-    /// Bound state, such as room listings, is not restored. Saved rooms and other claims are, but
-    /// by default they expire an hour after the backup was taken. The matches of a more recent
-    /// backup come back, and their `onLeave` and `onDispose` can run a second time.
+    /// Bound state, such as room listings, is not restored. Saved rooms and other claims are. So
+    /// the matches of the backup come back, and their `onLeave` and `onDispose` can run a second
+    /// time.
     ///
     /// To start from another store's copy, give that store's address. Your URL must have that
     /// fleet's secret, as its first or second one. `quorate serve --help` lists the limits of RDB

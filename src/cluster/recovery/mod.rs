@@ -49,7 +49,7 @@
 //! | what happens when two clusters meet | `machine/decision`, `machine/moves.rs`, `merges.rs` |
 //! | how a cluster begins, and how a node joins | `formation.rs` |
 //! | `quorate recover` | `manual_recovery.rs` |
-//! | what each fault costs | docs/fleet/recovery.md |
+//! | what each fault costs | docs/reference/guarantees.md, docs/fleet/recovery.md |
 //!
 //! The rules also have Promela models, which `cluster-tests/sim/model/run.sh` lists. They are
 //! separate from the code, so a change of a rule must change its model too.

@@ -32,6 +32,19 @@
 //! | outage promise | A process's promise not to take the lease for 9 s. |
 //! | attached | Said of a cluster whose replicated state names a store. The *attachment* has the store's address, the tenure, the ticket list and a random *permit id*. |
 //!
+//! # Assumptions
+//!
+//! | assumption | if it does not hold |
+//! |---|---|
+//! | Reads and conditional writes of the head are linearizable, and only the fleet changes it. | Two sides can serve, and the stored copy can go back. |
+//! | Monotonic clocks differ in rate by less than 10 %, and no machine is paused together with its clock. | The old side can serve for up to 7 s more. |
+//! | While a cluster serves through an outage of the store, the seeds of every node that has made it no outage promise list a member of it, also during a partition. This is not needed where a replica knows that it may be cut off from most voters. | A node that reaches the store takes the lease. Both sides serve until the old one reaches the store or the new side, and is deposed. The old side cannot change the stored copy. |
+//! | With a URL that names no hosts, no other container reaches the store while the running ones reach neither the store nor that container, and have not yet read its notice there. Reading the notice takes up to 10 s. | Both sides serve. The new one reports that writes may be lost. The old one stops when it reaches the store again, reports that two sides have served, and saves what differs in a file. |
+//! | If a data folder has gone back to an earlier state, its node reads the store before its log grows past the stored copy, or its log still has an entry of another term at that copy's end. | The folder's history continues or replaces the stored copy, without a report. |
+//! | No two running machines have the same boot id, host name and address, as clones of one snapshot might. | One may take the other for dead, and both serve for up to 7 s. |
+//! | The platform ends the old containers only once the new ones are ready. | After a deploy with a wrong key, nothing serves, and the old containers' last writes are only in memory until the next deploy. |
+//! | Wall clocks differ by less than an hour. | The epoch of a new claim can be below that of a claim that was lost. |
+//!
 //! # Where to find what
 //!
 //! | question | place |
@@ -40,7 +53,7 @@
 //! | who may serve | [`PERMIT_TIME`], `src/raft/replica/serving_permit.rs` |
 //! | who may take the lease | `src/cluster/recovery/machine/decision/store.rs` |
 //! | when a running holder gives it away | `hand_over_policy.rs` |
-//! | what a takeover can lose, and what the lease assumes | docs/fleet/persistence.md |
+//! | what a takeover can lose | docs/fleet/persistence.md |
 
 pub(super) mod access;
 pub(super) mod activity;

@@ -57,7 +57,7 @@ pub(super) struct Access {
     worked_at: Duration,
     failed_at: Duration,
     /// Whether another container has reached the bucket while this one could reach neither, and had
-    /// not read its notice. That breaks an assumption in docs/fleet/persistence.md.
+    /// not read its notice. That breaks an assumption in src/cluster/store/mod.rs.
     pub(super) has_unseen_rival: bool,
 }
 

@@ -10,7 +10,18 @@
 //! second. The chain counts as one more copy, which any node can load. Among equal copies, a node
 //! with a ticket is preferred, and then a copy on a machine.
 //!
-//! docs/fleet/recovery.md lists the cases in which a fleet still waits.
+//! While the store fails, the voters keep serving by promising each other not to take the lease. A
+//! node that cannot rule out such a cluster waits, and `quorate recover` ends each of these waits:
+//!
+//! | case | why it waits | until |
+//! |---|---|---|
+//! | The store fails, and a voter that may still take the lease is silent without proof of its death. That takes two faults within seconds, except on two machines. | That process may reach the store, and take the lease. | the store or that process returns |
+//! | No running voter of the last cluster is in reach, and a seed is silent. | The fleet may be serving there. | the seed answers, or is removed from DNS or the URL |
+//! | Most voters are silent, and no node in reach has the right to take the lease, which voters give up in an outage of the store. | The silent voters may be serving. | they return, or are proven dead |
+//! | All processes have restarted, and the store fails. | Other nodes may have taken the lease. | the store returns |
+//!
+//! On two machines, the survivor can deploy and restart its processes while the other machine stays
+//! dead. If it also crashes and loses its state folder, it waits as in the second row.
 
 use std::cmp::Reverse;
 use std::time::Duration;
