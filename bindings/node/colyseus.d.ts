@@ -93,7 +93,22 @@ export interface AttachOptions {
    * - `quorate status` and the status page list up to 25 such rooms, with their causes.
    * - Its last save is kept for 24 hours, and `quorate rehearse --room` replays it.
    *
-   * `docs/rooms/faults.md` says how many processes each fault costs, and which faults are missed.
+   * ### What each fault costs
+   *
+   * - A hang ends one process, or two if a liveness probe kills it first. The stack is logged after 10 s. The process
+   *   ends itself with SIGKILL, or exits with 137 if it is process 1 of a container.
+   * - `process.exit`, a SIGKILL that the room sends, a native crash and `process.abort` each end one process, which
+   *   first waits up to 10 s to set the room aside. They end two during a shutdown, or if the crash comes after an
+   *   `await` or in a library's callback. A crash counts against the running room, whatever has damaged the memory.
+   * - A room that fills the heap ends one or two. Two kills from outside look the same, if each comes while that room
+   *   blocks for 10 s, takes 256 MiB or a third of the heap in one call, or fills the heap.
+   * - An error at which the game's own listener exits ends up to three.
+   *
+   * No evidence is left if the kernel kills a container whose memory fills within a tenth of a second, if native code
+   * crashes on another thread or on Windows, or if a listener for SIGABRT was added after `listen`. Nor is a leak found
+   * in code after an `await` that calls no method of the room. No room is watched on Bun or Deno, with a bundled
+   * quorate, in a worker thread or in a test runner's process. A room that keeps causing such ends is set aside after
+   * five to seven, provided that each comes within seconds of its restore.
    */
   exitOnHang?: boolean;
   /**
@@ -303,7 +318,9 @@ export interface MovableOptions<Room = any> {
    * A room is saved only if it has changed. At this interval, quorate compares the room's values with those of its last
    * save, which costs a small part of a save. So it also finds changes from outside, as by an HTTP route. A running
    * timer does not count as a change. But a room is always saved while it has a fixed timestep, while it keeps a seat
-   * for a limited time, and after each firing of an interval that is longer than a second.
+   * for a limited time, and after each firing of an interval that is longer than a second. After a crash, a shorter
+   * interval may fire early once. If an idle room has no timer, and its code never mentions `elapsedTime`,
+   * `performance`, `hrtime` or `uptime`, its clock can go back by 30 s.
    *
    * The saves that are due together share a write to the cluster. Each save, or its difference from the previous one,
    * goes to every replica.
@@ -423,7 +440,9 @@ export interface MovableOptions<Room = any> {
    * passed.
    *
    * A lobby's listing counts held seats. quorate also cannot tell if your game begins a match, or makes a newcomer a
-   * spectator, because a seat seems taken. If either matters, set this option to `false`.
+   * spectator, because a seat seems taken. A seat is held even if its client will not retry, as in its first 5 s. If
+   * the room's only player then joins it anew by id, the error says "already full" instead of "not found". If any of
+   * this matters, set this option to `false`.
    */
   holdSeats?: boolean;
   /**
@@ -471,7 +490,7 @@ export interface MovableOptions<Room = any> {
    * stands still after a crash, the player is disconnected with the code 4002 and the warning `QUORATE_MATCH_STALLED`.
    * That happens after 30 s without any input or output, or after three times the match's longest time between two
    * inputs if that is more. It does not happen if the room was that silent before the crash, while it has a pending
-   * timeout, or if its `onReconnect` has sent a message or has asked `wasSetBack`.
+   * timeout of up to ten minutes, or if its `onReconnect` has sent a message or has asked `wasSetBack`.
    *
    * The same rule applies to a single player whose seat quorate has held through a broken connection.
    */
@@ -796,7 +815,7 @@ export interface MovableHooks<Cached = any> {
  *    player begins only once it is listed. If its creation hangs, it is disposed of after ten minutes. The output of a
  *    room without a game loop waits for a save, and so for the end of an async call (see `holdOutput`).
  * 3. A returning player is sent only what differs, and the others get a patch just before that.
- *    `docs/rooms/callbacks.md` lists the callbacks. A return also succeeds if it comes before a slow `onDrop`
+ *    `docs/rooms/special-cases.md` describes the callbacks. A return also succeeds if it comes before a slow `onDrop`
  *    has kept the seat, or if its connection breaks again.
  * 4. The room's clock and loop stop even if `onDispose` throws. An `unlock` during its disposal emits no event, and
  *    `getLocalRoomById` does not find the room again. While the room sleeps (see `deepSleep`), code outside its
@@ -812,8 +831,9 @@ export interface MovableHooks<Cached = any> {
  *    `reliable` calls `leave()` just then, a recent SDK ends at once, and misses what `onLeave` sends to it.
  * 7. The room type emits `create` and `dispose`. `onCreate` runs again, but `onJoin` and `onDispose` are not called. If
  *    `onDrop` or `onLeave` is awaiting `allowReconnection` and has code after that, its first part runs again, so a
- *    database write there happens twice. If such a hook waits for a player who has left or was kicked, the move
- *    closes that player's connection.
+ *    database write there happens twice. What that run does to the room is undone. If the hook has taken objects out of
+ *    the state that it may need, the room cannot move during the wait. If such a hook waits for a player who has left
+ *    or was kicked, the move closes that player's connection.
  * 8. Colyseus' own records start anew: its timeouts for reservations and empty rooms, its count of clients and the lock
  *    that follows from it, and the order of the objects in a new player's first state.
  * 9. Once a room has been restored, an uncaught error of its code that would end the process ends only that room.

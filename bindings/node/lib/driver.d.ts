@@ -116,7 +116,8 @@ export interface Sortable {
  * With `defineServer` or `attach`, a process that is the only one of its deploy creates its rooms itself, even while up
  * to two containers of other deploys run beside it. So in a game with one process, `getLocalRoomById` finds the room
  * that `createRoom` has just made. Deploys are told apart by the code of their movable rooms, by `QUORATE_DEPLOYMENT`,
- * or by the variables of Railway, Fly.io and Render. To keep rooms local in any case, give the server the option
+ * or by the variables of Railway, Fly.io and Render. If none of those differs, the old and the new container count as
+ * one deploy. To keep rooms local in any case, give the server the option
  * `selectProcessIdToCreateRoom: async () => matchMaker.processId`.
  *
  * To place a room, Colyseus normally reads the room count of every process. With more than 100 processes, quorate has

@@ -71,7 +71,7 @@ impl Builder {
     /// | SIGTERM or SIGINT arrives. | It moves the rooms, ends the seats so that their clients reconnect, waits up to 5 s for HTTP requests in flight, leaves the cluster, and returns `Ok`. |
     /// | The grace period is nearly over. | It saves the rooms that have not moved. They continue when a process can read them. |
     /// | A new container asks for the store. | It saves all rooms there, and ends the seats. Joins fail with `ErrorKind::Unavailable`, at which the browser client tries again. If the new container fails, the rooms come back. |
-    /// | `setup` fails or panics. | It saves the rooms and leaves the cluster, which gives the old release its vote or the store back. Then it passes the error or the panic on. |
+    /// | `setup` fails or panics. | It saves the rooms and leaves the cluster, which gives the old release its vote or the store back. Then it passes the error or the panic on. While the fleet needs this node's vote or its copy of the data, it first waits without a time limit, and the log says for what. |
     /// | The node fails. | It returns an error, so that the platform restarts the process. |
     ///
     /// Where the old and the new container of a deploy cannot reach each other, they *hand over

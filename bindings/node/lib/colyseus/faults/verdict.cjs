@@ -16,7 +16,7 @@
 //    it has played past the moment of the last end. The room is set aside after four ends during a probation, or after
 //    six ends before it has passed one.
 //
-// `docs/rooms/faults.md` says what each fault costs, and which ones leave no evidence.
+// `exitOnHang` in `colyseus.d.ts` says what each fault costs, and which ones leave no evidence.
 "use strict";
 
 /** After this many unexplained ends during its probation, a room is on trial. See `suspect.cjs`. */

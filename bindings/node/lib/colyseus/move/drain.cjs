@@ -1,7 +1,9 @@
 // Drains one room during shutdown: keeps trying to move it until the deadline.
 //
 // `attach` and `drainSeconds` in `colyseus.d.ts` describe an ordinary deploy, and `docs/rooms/special-cases.md` the
-// others, such as one in which no process takes the room.
+// others, such as one in which no process takes the room. Without a store, a room also waits for a container that DNS
+// lists and that is still starting. One that was refused by a process that has since ended is saved `RELEASE_MS` before
+// the deadline, unless it has `onBeforeShutdown`.
 //
 // Invariant: a room ends only if it cannot move. If merely the cluster or the successors are unavailable, it is left to
 // whichever process can restore it later, as after a crash.

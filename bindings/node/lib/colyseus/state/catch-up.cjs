@@ -8,7 +8,22 @@
 // - It forgets a removed object and its listeners only at the end of a message. An element that must be removed and
 //   added again therefore takes two messages.
 //
-// `docs/rooms/callbacks.md` lists the callbacks that a game sees, and the limits that the constants below set.
+// `docs/rooms/special-cases.md` says what a game must tolerate. An object of unknown contents causes these extra
+// callbacks, where 0.17 and 0.18 are versions of Colyseus. To *refill* a collection fires `onRemove` and `onAdd` for
+// every element. The objects of a refilled set are new instances, and so are any others that hold collections.
+// - A schema object with collections fires `onChange`, and `listen` on each field that may hold another collection.
+// - A map fires `onRemove` and `onAdd` for a changed primitive. 0.17 refills it beyond `SWEEP_MAX` or `BUDGET`.
+// - In an array of up to `MATCHED_MAX` objects, or one that a view filters, a callback may get another element's index.
+//   0.17 also fires `onStateChange` and the owner's callbacks once for each element, and may replace the elements on
+//   one side of a stale one. Beyond `ROTATION_BUDGET`, it treats the array like any other, or refills a filtered one.
+// - Any other array fires `onRemove` and `onAdd` for each position that differs, so an object that has moved gets a
+//   second `onAdd`. If the room has reordered it meanwhile, 0.17 refills it, and 0.18 treats it like a short one.
+// - 0.17 refills a set or a `CollectionSchema`, also a known one that has both gained and lost an element.
+//
+// Between the messages of a repair, `onStateChange` may see a collection with stale or missing elements. Colyseus fires
+// no `onRemove` for the objects of a collection that is replaced or hidden as a whole, and drops its listeners, also
+// when a crash undoes such a change. A repair has taken 5 to 13 times the CPU time of a full state, and with 0.17 up to
+// 29 times the bytes.
 "use strict";
 
 const {
