@@ -130,7 +130,9 @@ pub enum Command {
     /// Redis user `default` there. A node whose own Redis port needs a login refuses that.
     ///
     /// It serves up to 32 clients. Each connection goes to one node. If that node stops, the
-    /// connection closes, and the next one goes to another node.
+    /// connection closes, and the next one goes to another node. Only that node's password counts,
+    /// so set one on every node. The limits under `[resp]` in its configuration do not apply here
+    /// or to `cli`, which both have the default limits.
     Proxy(super::Proxy),
     /// Show the commands of all processes as they happen, until Ctrl-C.
     ///

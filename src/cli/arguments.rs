@@ -105,6 +105,12 @@ pub(crate) enum Command {
     /// cluster knows only the scripts that have passed through the bridge, and answers `NOSCRIPT`
     /// for others after the promotion.
     ///
+    /// Only a user with all permissions can run scripts at the bridge, because Redis runs them as
+    /// the bridge's own user. If the bridge loads snapshots again and again, raise
+    /// `repl-backlog-size` and `client-output-buffer-limit replica` in Redis. In Redis 8.8 and
+    /// 8.10, a trim with `ACKED` can leave other acknowledged entries on a replica than on the
+    /// master, which also applies to a bridge.
+    ///
     /// The reply of `PUBLISH` counts the subscribers on its own side, and the bridge as one. While
     /// Redis answers `PUBSUB`, it sees up to 256 of the cluster's subscribers for each channel,
     /// about 100 ms late. Sharded messages (`SPUBLISH`) are relayed only while the cluster follows

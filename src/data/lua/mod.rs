@@ -4,8 +4,8 @@
 //! state, except the functions of one library; a script that exceeds its limits is stopped.
 //!
 //! Scripts run on the leader, and the other nodes receive their writes (`src/data/keyspace/lua`).
-//! `docs/redis/commands.md` lists the differences from Redis, and `[scripts]` in `config/node.toml`
-//! the limits.
+//! `docs/redis/commands.md` lists the main differences from Redis, and `[scripts]` in
+//! `config/node.toml` the limits.
 //!
 //! | Part | Files |
 //! |---|---|
@@ -16,6 +16,16 @@
 //! | The libraries `cjson`, `cmsgpack`, `struct` and `bit` | `json.rs`, `message_pack.rs`, `struct_pack.rs`, `bits.rs` |
 //! | Replacements for parts of `string` and `math` | `string_lib.rs`, `pattern.rs`, `random.rs` |
 //! | `PUBSUB` in a script | `src/node/redis_clients/script_pubsub.rs` |
+//!
+//! # Finer differences from Redis
+//!
+//! - As in Valkey, `server` is another name for `redis`. There is no `newproxy`.
+//! - `cjson` and `cmsgpack.unpack` nest at most 128 levels, and pattern matching 200.
+//!   `cmsgpack.pack` writes nil for tables that are nested deeper than 16.
+//! - Of the flags, only `no-writes` and `allow-oom` have an effect. The latter may exceed the
+//!   memory limit by a quarter, or by 64 MiB if that is more.
+//! - Function libraries survive `FLUSHALL`, and are in backups and RDB files. `FUNCTION DUMP` and
+//!   `FUNCTION RESTORE` use the payloads of Redis.
 
 #![expect(
     clippy::wildcard_enum_match_arm,

@@ -27,7 +27,12 @@
 //! Module data outside keys, the marks of `BLESS` and the records of `XADD` with `IDMP` are
 //! skipped. Pending entries of streams keep their age, and those that `XNACK` has released can be
 //! claimed at once. If Colyseus' keys are in another database than 0 or under a prefix, a warning
-//! names the options that a presence needs to see them.
+//! names the options that a presence needs to see them. Hashes with a template, as from `HIMPORT`,
+//! become ordinary hashes.
+//!
+//! The newest formats were tested as files, payloads and replication streams of Redis 8.8.0 (RDB
+//! version 14), 8.10.0 (15) and 8.12.2 (17), and of Valkey 9.1.0 (80) and 9.2.2 (81). Only previews
+//! of Redis 8.12 write version 16, which was taken from their source.
 //!
 //! # Writing a file
 //!

@@ -5,6 +5,11 @@
 //! again with the answers. `command/subscribers.rs` describes the exchange; only the script's
 //! caller waits for it.
 //!
+//! A script has up to 8 runs. It takes effect only once, and only `redis.log` shows the other runs.
+//! The word `pubsub` must appear in its code or be one of its arguments. A subscription is sure to
+//! be counted if it lasts for the whole call. If a node does not answer, a count can be too low,
+//! but the script fails with `TRYAGAIN` rather than see a false 0.
+//!
 //! Invariants: answers are gathered after the request arrives, and a count of zero is reported only
 //! if every node replied.
 

@@ -4,6 +4,11 @@
 //! `quorate monitor`, and `slow_log.rs` keeps the slow ones. Each interface reports a command where
 //! it still has the caller's words, so the node's own housekeeping and its retries do not appear.
 //!
+//! The node's own game appears as the client `game:0`. Durations include replication, and `SLOWLOG`
+//! shows a pipeline as its first command. `MONITOR` cuts arguments at about 1 KiB. It shows the
+//! commands of a Redis client's script after that has taken effect, up to 64 KiB of them, and a
+//! `quorate.lost` line counts the rest.
+//!
 //! Invariants: no line is formatted while nobody listens; administrative commands are not shown, as
 //! in Redis.
 

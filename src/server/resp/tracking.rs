@@ -4,6 +4,10 @@
 //! tracked keys and its limits. A key is invalidated as soon as the client's node has applied the
 //! change. A flush, `SWAPDB` or a loaded snapshot invalidates the whole cache.
 //!
+//! A node tracks up to 32 MiB of keys, and invalidates some early to make space. A client loses its
+//! whole cache if 1 MiB of invalidations waits for it, and after each reply that a bridge has
+//! forwarded to Redis. A connection can have 256 prefixes of 1 KiB each.
+//!
 //! Invariant: a key is tracked before it is read, and no invalidation is written between then and
 //! the reply, so a stale value never follows its invalidation on the same connection.
 

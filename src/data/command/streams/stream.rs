@@ -36,7 +36,8 @@ pub enum TrimMode {
     /// All. Their IDs are removed from the pending lists (`DELREF`).
     DeleteReferences,
     /// Those that every group has read and acknowledged (`ACKED`). With `MAXLEN`, later entries
-    /// are removed in place of the others.
+    /// are removed in place of the others. As in Redis 8.12, that passes over any number of pending
+    /// entries, where Redis 8.8 and 8.10 can stop sooner.
     OnlyAcknowledged,
 }
 

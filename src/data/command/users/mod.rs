@@ -4,6 +4,11 @@
 //! the Redis port. The Rust and Node.js APIs, the private port for a process's own clients, and
 //! every holder of the cluster's secret keep full access.
 //!
+//! A cluster can have 4,096 users, each with 32 KiB of rules. Inside `MULTI`, `ACL SETUSER` takes
+//! effect after the transaction's commands on keys. `QUORATE.REQUEST` needs permission for its
+//! channel. `ACL LOG` shows a refusal inside a script only if that ended the script, and then
+//! without the key or channel.
+//!
 //! Invariant: these types hold only unsalted SHA-256 hashes, never passwords.
 //!
 //! | Part | File |
