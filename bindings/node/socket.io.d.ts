@@ -51,6 +51,7 @@ export interface AdapterSettings {
  * - **Joins.** A socket gets every broadcast that starts after `await socket.join(room)`, or after its client has
  *   learned of the join. To ensure that, the adapter holds back packets to that client until the join is in effect
  *   everywhere. This takes one round trip, or about 1.5 s if a process has just stopped responding.
+ *   Volatile packets are held back too, so one that is sent right after a connect is delivered instead of dropped.
  * - **Encoding.** Data is sent as JSON, up to 16 MiB, and binary data grows by a third. Broadcasts and their
  *   acknowledgements keep a `Date`, `NaN` and `Infinity`, if the server's parser does. In `serverSideEmit` and
  *   `fetchSockets`, these arrive as their JSON.
