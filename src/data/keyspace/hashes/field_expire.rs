@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::command::expire::{Replace, Unit};
 use crate::command::field_expire::FieldCommand;
 use crate::command::string::{Condition, Lifetime};
-use crate::command::{Error, HashCommand, Reply};
+use crate::command::{Error, HashCommand, Level, Reply};
 use crate::keyspace::What;
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
 use crate::keyspace::expiry::expire::may_replace;
@@ -116,11 +116,18 @@ impl Writer<'_> {
                 self.fields_expire(key, fields, None, Replace::Always)
             }
             FieldCommand::GetAndExpire { key, fields, expiry } => {
-                let values = self
+                let mut values = self
                     .reader()
                     .hash(&HashCommand::GetEach { key: key.clone(), fields: fields.clone() })?;
                 let deadline = expiry.map(|expiry| self.clocks().deadline(expiry));
-                self.fields_expire(key, fields, deadline, Replace::Always)?;
+                let outcomes = self.fields_expire(key, fields, deadline, Replace::Always)?;
+                // A field that is named twice is gone the second time, if its deadline has passed.
+                if self.keyspace.level >= Level::V0_9
+                    && let (Reply::Array(values), Reply::Array(outcomes)) = (&mut values, outcomes)
+                {
+                    let gone = values.iter_mut().zip(outcomes).filter(|(_, it)| *it == NO_FIELD);
+                    gone.for_each(|(value, _)| *value = Reply::Nil);
+                }
                 Ok(values)
             }
             FieldCommand::Set { key, pairs, condition, lifetime } => {
