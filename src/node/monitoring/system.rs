@@ -36,9 +36,7 @@ pub(in crate::node) fn budget(log: u64) -> Budget {
     // PM2 passes its settings in the environment, this one in bytes.
     let pm2 = variables::text("max_memory_restart").and_then(|bytes| bytes.parse().ok());
     let limits = read_or_empty("/proc/self/limits");
-    let unused = unused_data(&read_or_empty("/proc/self/status"));
-    let data = soft_limit(&limits, "Max data size").map(|bytes| bytes.saturating_sub(unused));
-    let rlimits = [data, soft_limit(&limits, "Max address space")];
+    let rlimits = usable_limits(&limits, &read_or_empty("/proc/self/status"));
     let process = rlimits.into_iter().chain([pm2.filter(|bytes| *bytes > 0)]).flatten().min();
     Budget {
         process,
@@ -49,13 +47,17 @@ pub(in crate::node) fn budget(log: u64) -> Budget {
     }
 }
 
-/// Returns the writable memory that the process has mapped but not touched, such as the 512 MiB
-/// that Node.js reserves for compiled code. It counts against `ulimit -d`.
-fn unused_data(status: &str) -> u64 {
+/// Returns `ulimit -d` and `ulimit -v`, less the memory that the process has mapped but not touched.
+/// That counts against them, as do the 512 MiB that Node.js reserves for compiled code.
+fn usable_limits(limits: &str, status: &str) -> [Option<u64>; 2] {
     // Small differences between two starts must not change the cluster's limit.
     const STEP: u64 = 128 << 20;
     let size = |name| parse_size(status, name).unwrap_or(0);
-    size("VmData").saturating_sub(size("RssAnon")) / STEP * STEP
+    let kinds = [("Max data size", "VmData", "RssAnon"), ("Max address space", "VmSize", "VmRSS")];
+    kinds.map(|(limit, mapped, touched)| {
+        let unused = size(mapped).saturating_sub(size(touched)) / STEP * STEP;
+        Some(soft_limit(limits, limit)?.saturating_sub(unused))
+    })
 }
 
 /// Reads a line such as `Max data size   4096   unlimited   bytes`.
@@ -122,9 +124,12 @@ mod tests {
 
     #[test]
     fn only_a_large_reservation_counts_as_unused() {
-        assert_eq!(unused_data("RssAnon: 12000 kB\nVmData: 575576 kB\n"), 512 << 20);
-        assert_eq!(unused_data("RssAnon: 3000 kB\nVmData: 40000 kB\n"), 0);
-        assert_eq!(unused_data(""), 0);
+        let limits = "Max data size 2147483648 1 bytes\nMax address space 2147483648 1 bytes\n";
+        let mebibytes = |status| usable_limits(limits, status).map(|it| it.unwrap() >> 20);
+        assert_eq!(mebibytes("RssAnon: 12000 kB\nVmData: 575576 kB\n"), [1536, 2048]);
+        assert_eq!(mebibytes("VmRSS: 50000 kB\nVmSize: 1400000 kB\n"), [2048, 768]);
+        assert_eq!(mebibytes("RssAnon: 3000 kB\nVmData: 40000 kB\n"), [2048, 2048]);
+        assert_eq!(usable_limits("", "VmSize: 1400000 kB\n"), [None, None]);
     }
 
     #[test]
