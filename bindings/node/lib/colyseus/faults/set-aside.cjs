@@ -19,7 +19,7 @@ const { markOf, pack, unpack } = require("../save/format.cjs");
 const SET_ASIDE = "colyseus:set-aside";
 const KEEP_HOURS = 24;
 const KEEP_MS = KEEP_HOURS * 3_600_000;
-/** How long the evidence about a crash is kept. The saves of its rooms expire after the same time. */
+/** How long the evidence about a crash is kept. */
 const EVIDENCE_MS = 3_600_000;
 /** The flag of a call that returns buffers. See `handle.cjs`. */
 const BUFFERS = 1;

@@ -32,8 +32,8 @@ movable room without pausing it. A second process, which is in no cluster, loads
 and lets them play. The report names each refusal, exception and new NaN, and outlines the 'migrate' that the
 release needs.
 
-A backup has each room's last save. It must be less than an hour old, because saved rooms expire. For TypeScript
-sources, run: node --import tsx node_modules/quorate/bin/quorate.cjs rehearse src/index.ts
+A backup has each room's last save. For TypeScript sources, run:
+  node --import tsx node_modules/quorate/bin/quorate.cjs rehearse src/index.ts
 
 Side effects: The new release starts as usual. It runs onCreate, migrate, onRestoreRoom, and the first part of a
 hook that awaits a reconnection, which all reach your real database. Before the rooms play, the process stops

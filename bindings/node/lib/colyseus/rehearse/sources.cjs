@@ -113,8 +113,7 @@ async function samplesOfBackup(file, roomId) {
       `the backup has not opened within ${JOIN_MAX_MS / 1000} s`,
       roomId,
     );
-    if (samples.length === 0)
-      throw new Error(`${file} has no room. Saved rooms expire an hour after a backup was taken`);
+    if (samples.length === 0) throw new Error(`${file} has no saved room. Take a backup while matches are running`);
     return samples;
   } finally {
     rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
