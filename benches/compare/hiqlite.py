@@ -11,8 +11,8 @@ times its callers, divided by its calls. Processor time is that of all three pro
 - Encryption: quorate always encrypts its traffic, so hiqlite runs with TLS.
 - Runtime: tokio's multi-threaded one with one worker, or TOKIO_WORKER_THREADS if it is set. The callers are tasks on it.
 - Allocator: the system's on both sides. Each project has a feature for jemalloc, and hiqlite's own figures use it.
-- Optimisation: level 2 for both libraries, and 3 for tokio, bytes and ring, without LTO. The other crates of a call have level 2
-  for hiqlite. For quorate they have the levels of the release profile, where the loop has 1 and openraft has "z".
+- Optimisation: level 2 and thin LTO on both sides. For hiqlite, tokio, bytes and ring have level 3. For quorate, the benchmark's
+  loop has level 1, as in the release profile.
 
 The crate in hiqlite/ pins the version. It is built on the first run, unless QUORATE_TEST_HIQLITE names the built program.
 """
