@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo install cargo-deny --version '^0.19' --locked
       - run: cargo deny --locked check
@@ -23,8 +23,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-node@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with: { node-version: 26 }
       # The package has no lock file, so this checks the versions that a user gets today.
       - run: npm install --package-lock --package-lock-only --ignore-scripts && npm audit --package-lock --omit dev

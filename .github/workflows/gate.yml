@@ -15,11 +15,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           # The API check and the linter compare with earlier releases.
           fetch-depth: 0
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with: { node-version: 26 }
       - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
       # As root, to install programs and to make network namespaces.
@@ -34,8 +34,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-node@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with: { node-version: 26 }
       - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo test --workspace --locked --no-fail-fast

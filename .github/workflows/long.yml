@@ -20,15 +20,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           # The upgrade suite builds earlier releases from their commits.
           fetch-depth: 0
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with: { node-version: 26 }
       - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
       # The earlier results tell the search whose turn it is.
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           path: target/results
           key: results-${{ matrix.part }}-${{ github.run_id }}
@@ -38,7 +38,7 @@ jobs:
       - name: Show the seeds to add to the proof
         if: failure()
         run: git diff cluster-tests/sim/failed.txt
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v6
         if: always()
         with:
           path: target/results

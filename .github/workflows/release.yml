@@ -18,7 +18,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - name: Check that the tag matches the packages and the changelog
         if: github.event_name == 'push'
         run: node .ci/release-notes.mjs "$GITHUB_REF_NAME"
@@ -44,12 +44,12 @@ jobs:
       TARGET: ${{ matrix.target }}
       JEMALLOC_SYS_WITH_LG_PAGE: ${{ matrix.lg_page || 12 }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - if: ${{ !matrix.is_alpine }}
         uses: dtolnay/rust-toolchain@v1
         with: { toolchain: "1.100", targets: "${{ matrix.target }}" }
       - if: matrix.is_guided
-        uses: actions/setup-node@v6
+        uses: actions/setup-node@v7
         with: { node-version: 26 }
       - if: matrix.is_guided
         run: |
@@ -101,8 +101,8 @@ jobs:
     needs: programs
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-node@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with: { node-version: 26 }
       - uses: actions/download-artifact@v8
         with: { pattern: "release-*", merge-multiple: true, path: files }
@@ -118,7 +118,7 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: { contents: read, packages: write }
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: actions/download-artifact@v8
         with: { pattern: "image-*", merge-multiple: true }
       - name: Build an image for each processor and publish both under one name
@@ -141,7 +141,7 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: { contents: write }
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: actions/download-artifact@v8
         with: { pattern: "release-*", merge-multiple: true, path: files }
       - uses: actions/download-artifact@v8
@@ -158,8 +158,8 @@ jobs:
     # Trusted publishing: npm exchanges the id token for the right to publish. It trusts this file by its name.
     permissions: { contents: read, id-token: write }
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-node@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with: { node-version: 26 }
       - run: npm install --global 'npm@^11.5.1'
       - uses: actions/download-artifact@v8
@@ -171,7 +171,7 @@ jobs:
     needs: pack
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - env: { CARGO_REGISTRY_TOKEN: "${{ secrets.CARGO_REGISTRY_TOKEN }}" }
         run: |
