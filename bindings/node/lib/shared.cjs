@@ -7,6 +7,7 @@
 const { EventEmitter } = require("node:events");
 const { Admission } = require("./matchmaking/admission.cjs");
 const { DirectAnswer, hasReadDirectly } = require("./client/direct-reads.cjs");
+const { oncePerTurn } = require("./client/once-per-turn.cjs");
 const { Aside } = require("./hosting/store-hand-over.cjs");
 const { context, removeAtExit, testRun } = require("./process/context.cjs");
 const { QuorateError } = require("./error.cjs");
@@ -112,7 +113,7 @@ class Shared {
     // A trial of a release must never join the real cluster, whatever its code and its variables say.
     const settings = process.env.QUORATE_TRIAL ? JSON.stringify({ alone: true }) : options;
     let native;
-    const wake = () => (native === this.native ? this.pump() : this.onReplaced?.(native));
+    const wake = oncePerTurn(() => (native === this.native ? this.pump() : this.onReplaced?.(native)));
     try {
       native = new NativeNode(settings, weakly(wake), JSON.stringify(found));
       wakers.set(native, wake);

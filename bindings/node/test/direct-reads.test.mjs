@@ -79,3 +79,27 @@ test("a loop that polls a key lets timers run, and sees the key expire", async (
   while ((await node.get("flag")) !== null);
   assert.equal(await node.exists("flag"), false);
 });
+
+test("answers and messages that arrive while the last ones are handled let the event loop turn", async () => {
+  const work = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+  let [handled, most] = [0, 0];
+  const watch = () => {
+    [most, handled] = [Math.max(most, handled), 0];
+    watcher = setImmediate(watch);
+  };
+  let watcher = setImmediate(watch);
+  for (let left = 50; left > 0; left--, handled++) await Promise.all([node.set("key", "value"), work()]);
+
+  const { promise: isEchoed, resolve } = Promise.withResolvers();
+  const unsubscribe = await node.subscribe("echo", (left) => {
+    handled++;
+    if (left === "0") resolve();
+    else node.send("echo", String(left - 1));
+    work();
+  });
+  await node.send("echo", "50");
+  await isEchoed;
+  await unsubscribe();
+  clearImmediate(watcher);
+  assert.ok(Math.max(most, handled) <= 2, `one turn has handled ${Math.max(most, handled)}`);
+});
