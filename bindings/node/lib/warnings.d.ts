@@ -84,7 +84,8 @@ export type WarningCode =
   | "QUORATE_NODE_STOPPED"
   /**
    * The adapter has an error, and nothing listens for it. Listen for `error` on `io.of("/").adapter`. That error's
-   * `code` names the cause.
+   * `code` names the cause. After a crash or a stall, `LOST` means that some broadcasts may not have arrived. A write
+   * that has failed in an outage is repeated, and needs no action.
    */
   | "QUORATE_SOCKET_IO_ERROR"
   /**
