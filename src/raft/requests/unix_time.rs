@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_base::ids::NodeId;
-use quorate_base::time::{DRIFT_TOLERANCE, UnixOffset, beat, timeouts};
+use quorate_base::time::{DRIFT_TOLERANCE, Timestamp, UnixOffset, beat, timeouts};
 use quorate_data::command::Action;
 use tokio::time::{Instant, timeout};
 
@@ -32,8 +32,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLLS_PER_SURVEY: u32 = 50;
 /// Timeout for a voter's reply, on top of the round-trip time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
-/// The same after a failed survey. Voters that are slow enough to miss the first can still commit.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A slower reply says too little about a voter's clock. After a failed survey, the next one waits
+/// this long, because voters that are slow enough to miss the first can still commit.
+const ROUND_TRIP_MAX: Duration = CLOCK_TOLERANCE;
+/// A leader repeats a failed survey at each poll, so an older failure belongs to an earlier jump.
+const FAILURE_AGE_MAX: Duration = timeouts::SILENCE_TIMEOUT;
 /// How long a caller waits for the time update to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -94,9 +97,10 @@ impl Requests {
             Drift::Small(offset) => self.propose_unix_time(offset).boxed().await,
             Drift::Large(_) if failed_at.is_some_and(|at| at > asked_at) => return false,
             Drift::Large(local) => {
-                let patience = if failed_at.is_some() { RETRY_TIMEOUT } else { CALL_TIMEOUT };
+                let is_retry = failed_at.is_some_and(|at| at.elapsed() < FAILURE_AGE_MAX);
+                let patience = if is_retry { ROUND_TRIP_MAX } else { CALL_TIMEOUT };
                 let is_agreed = self.agree_on_unix_time(local, patience).boxed().await;
-                if !is_agreed && failed_at.is_none() {
+                if !is_agreed && !is_retry {
                     tracing::warn!(
                         "this leader's wall clock has jumped, so it refuses writes until most voters tell their time"
                     );
@@ -151,21 +155,20 @@ impl Requests {
     async fn clock_of(&self, voter: NodeId, patience: Duration) -> Option<UnixOffset> {
         let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
         let sent_at = self.replica.state.time.now();
-        let reply = self
-            .replica
-            .links
-            .call(
-                &peer,
-                &Call::Clock,
-                self.replica.stretched(patience) + self.replica.links.peers.round_trip(voter),
-            )
-            .await
-            .ok()?;
+        let links = &self.replica.links;
+        let limit = self.replica.stretched(patience) + links.peers.round_trip(voter);
+        let reply = links.call(&peer, &Call::Clock, limit.min(ROUND_TRIP_MAX)).await.ok()?;
         let Answer::Clock { unix } = reply else { return None };
-        let round_trip = self.replica.state.time.now().since(sent_at);
-        // Assume that the voter read its clock halfway through the round trip.
-        Some(UnixOffset::between(unix, sent_at.saturating_add(round_trip / 2)))
+        offset_of_reply(unix, sent_at, self.replica.state.time.now())
     }
+}
+
+/// Returns the offset of a voter's clock, which it has read at some time during a call. The result
+/// is off by at most half of [`CLOCK_TOLERANCE`], so a right clock never seems to differ.
+fn offset_of_reply(unix: Timestamp, sent: Timestamp, received: Timestamp) -> Option<UnixOffset> {
+    let round_trip = received.since(sent);
+    let halfway = sent.saturating_add(round_trip / 2);
+    (round_trip <= ROUND_TRIP_MAX).then(|| UnixOffset::between(unix, halfway))
 }
 
 #[cfg(test)]
@@ -194,6 +197,21 @@ mod tests {
         check(8 * HOUR, Some(0), &[3], 0);
         check(8 * HOUR, Some(8 * HOUR), &[3, -4], 3);
         check(8 * HOUR, None, &[3, -4], 3);
+    }
+
+    #[test]
+    fn a_slow_reply_of_a_right_clock_never_lets_a_wrong_leader_win() {
+        let [right, wrong] = [0, HOUR].map(UnixOffset::from_millis);
+        let mut counted = 0;
+        for round_trip in (0..16_000).step_by(100) {
+            for read_at in [0, round_trip] {
+                let [unix, sent, received] = [read_at, 0, round_trip].map(Timestamp::from_millis);
+                let Some(voter) = offset_of_reply(unix, sent, received) else { continue };
+                assert_eq!(majority_offset(wrong, Some(right), &[voter]), right, "{round_trip} ms");
+                counted += 1;
+            }
+        }
+        assert_eq!(counted, 22, "a reply within a second counts");
     }
 
     #[test]
