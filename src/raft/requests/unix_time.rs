@@ -6,8 +6,8 @@
 //!
 //! The leader compares the two times at each batch, at each read, and every `POLL_INTERVAL`. It
 //! ignores a difference of up to 5 ms, and corrects one of up to 1 s by itself. For a larger one,
-//! it logs the time that most voters have, and refuses writes until a majority has told it. So
-//! absolute deadlines assume that most voters have the right time.
+//! it logs the time that most voters have, and refuses writes until a majority has told it, each
+//! within a second. So absolute deadlines assume that most voters have the right time.
 //!
 //! If Unix time is set forward, the keys whose absolute deadline it passes expire at once, as in
 //! Redis. If it is set back, no expired key returns.
@@ -60,10 +60,14 @@ pub async fn run(shared: Arc<Requests>) {
 }
 
 /// Returns the offset that most clocks agree on. `logged` has half a vote; `local` wins ties.
+///
+/// The silent ones among the `voters` may be those that are right. So the result is not ahead of
+/// both the log and the latest time that a majority of all voters has reached.
 fn majority_offset(
     local: UnixOffset,
     logged: Option<UnixOffset>,
     others: &[UnixOffset],
+    voters: usize,
 ) -> UnixOffset {
     let agree = |one: UnixOffset, other: UnixOffset| one.distance(other) <= CLOCK_TOLERANCE;
     let weight = |one: UnixOffset| {
@@ -79,7 +83,10 @@ fn majority_offset(
             best = (one, weight(one));
         }
     }
-    best.0
+    let clocks = std::iter::once(&local).chain(others).copied();
+    let is_reached = |one: &UnixOffset| clocks.clone().filter(|it| it >= one).count() > voters / 2;
+    let ceiling = clocks.clone().filter(is_reached).max().max(logged);
+    ceiling.filter(|it| *it < best.0 && !agree(*it, best.0)).unwrap_or(best.0)
 }
 
 impl Requests {
@@ -123,10 +130,11 @@ impl Requests {
     async fn agree_on_unix_time(&self, local: UnixOffset, patience: Duration) -> bool {
         let others = self.clocks_of_voters(patience).await;
         let logged = self.replica.state.with(quorate_data::keyspace::Keyspace::offset);
-        if logged.is_some() && others.len() < self.replica.voters().len() / 2 {
+        let voters = self.replica.voters().len();
+        if logged.is_some() && others.len() < voters / 2 {
             return false;
         }
-        let agreed = majority_offset(local, logged, &others);
+        let agreed = majority_offset(local, logged, &others, voters);
         if self.replica.state.time.record_skew(local, agreed) {
             let off = local.distance(agreed);
             tracing::warn!(
@@ -164,7 +172,7 @@ impl Requests {
 }
 
 /// Returns the offset of a voter's clock, which it has read at some time during a call. The result
-/// is off by at most half of [`CLOCK_TOLERANCE`], so a right clock never seems to differ.
+/// is off by at most half of [`CLOCK_TOLERANCE`].
 fn offset_of_reply(unix: Timestamp, sent: Timestamp, received: Timestamp) -> Option<UnixOffset> {
     let round_trip = received.since(sent);
     let halfway = sent.saturating_add(round_trip / 2);
@@ -181,7 +189,8 @@ mod tests {
     fn check(local: i64, logged: Option<i64>, others: &[i64], expected: i64) {
         let others: Vec<_> = others.iter().copied().map(UnixOffset::from_millis).collect();
         let logged = logged.map(UnixOffset::from_millis);
-        let actual = majority_offset(UnixOffset::from_millis(local), logged, &others);
+        let actual =
+            majority_offset(UnixOffset::from_millis(local), logged, &others, others.len() + 1);
         assert_eq!(actual, UnixOffset::from_millis(expected));
     }
 
@@ -207,11 +216,32 @@ mod tests {
             for read_at in [0, round_trip] {
                 let [unix, sent, received] = [read_at, 0, round_trip].map(Timestamp::from_millis);
                 let Some(voter) = offset_of_reply(unix, sent, received) else { continue };
-                assert_eq!(majority_offset(wrong, Some(right), &[voter]), right, "{round_trip} ms");
+                assert_eq!(
+                    majority_offset(wrong, Some(right), &[voter], 3),
+                    right,
+                    "{round_trip} ms"
+                );
                 counted += 1;
             }
         }
         assert_eq!(counted, 22, "a reply within a second counts");
+    }
+
+    #[test]
+    fn a_minority_never_sets_the_time_forward_whoever_answers() {
+        let times = [0, 1_150, HOUR, 2 * HOUR].map(UnixOffset::from_millis);
+        let [right, nearly_right, ..] = times;
+        // Three of five voters are right, so at least one of any three is.
+        for local in times {
+            for second in times {
+                for third in [right, nearly_right] {
+                    for logged in [0, -24 * HOUR].map(UnixOffset::from_millis) {
+                        let agreed = majority_offset(local, Some(logged), &[second, third], 5);
+                        assert!((right..=nearly_right).contains(&agreed), "{local:?} {second:?}");
+                    }
+                }
+            }
+        }
     }
 
     #[test]
