@@ -5,7 +5,7 @@
 "use strict";
 
 const { performance } = require("node:perf_hooks");
-const { setImmediate } = require("node:timers");
+const { scheduler } = require("node:timers/promises");
 
 /**
  * Returns a function that calls `callback`. A further call in the same turn of the event loop waits until the sockets
@@ -18,7 +18,8 @@ function oncePerTurn(callback) {
   let lastTurn;
   return () => {
     const turn = performance.nodeTiming?.uvMetricsInfo?.loopCount;
-    if (turn === lastTurn) return void setImmediate(callback);
+    // Mock timers replace `setImmediate`, and the addon would never call again after a lost call.
+    if (turn === lastTurn) return void scheduler.yield().then(callback);
     lastTurn = turn;
     callback();
   };
