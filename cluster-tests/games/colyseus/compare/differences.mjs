@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { survives } from "./values.mjs";
 
-const HEADING = "# Results that differ from RedisPresence and RedisDriver";
+const HEADING = "## Unusual values";
 
 /** `reference.mjs` accepts a result if RedisDriver gives it for some order of its hash. */
 export const TIES = "Several rooms fit a search equally well.";
